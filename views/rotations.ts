@@ -50,7 +50,7 @@ function stateOf(record: RotationItem, now: Date): string {
 function waitsFor({ attempt, waiting, last, current, nothingSince }: RotationItem): string {
   if (attempt) return attempt.takenBack?.why ?? waiting?.why ?? "-";
   if (last?.outcome === "taken-back") return last.why;
-  if (nothingSince) return "its first value";
+  if (nothingSince) return "waits for its first value";
   return current?.expiresAt ? `expires ${formatTime(current.expiresAt)}` : "-";
 }
 

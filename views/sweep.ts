@@ -15,7 +15,5 @@ export function describeOverdueSweep({ at }: SweepReport, now: Date): string | u
 export function sweepProblems(report: SweepReport, now: Date): string[] {
   const overdue = describeOverdueSweep(report, now);
   if (overdue) return [overdue];
-  return report.unread.map(
-    ({ source, why }) => `Drover's Lambda functions can't check ${source}: ${why}`,
-  );
+  return report.unread.map(({ source, why }) => `Drover's request for ${source} failed: ${why}`);
 }

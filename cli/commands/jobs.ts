@@ -71,7 +71,7 @@ async function reset(name: string, options: Options): Promise<void> {
   if (!(await record.put(item)))
     throw new UserError("Drover updated the jobs' record at the same moment: try again");
   print(
-    `Drover resubmits its own version of job ${name} within a minute, unless the job is changed again first.`,
+    `In mode act, Drover resubmits its own version of job ${name} within a minute, or removes the job if it is no longer configured, unless the job is changed again first.`,
   );
 }
 

@@ -41,7 +41,7 @@ export function dataWarning(
   const elsewhere = moved.length > 0 ? ` Now running elsewhere without it: ${listed(moved)}.` : "";
   const jobs = shellWord([...new Set(left.map(jobName))].join());
   return {
-    why: `Drover keeps the instance for ${describeData(left)}.${elsewhere} Copy the data to EBS or EFS. Then replace the instance, which deletes its data`,
+    why: `Drover keeps the instance for ${describeData(left)}.${elsewhere} Copy the data to EBS or EFS. This command then deletes it`,
     command: `drover run replace-nodes ${instanceId} --accept-downtime ${jobs} --reason "data copied"`,
   };
 }

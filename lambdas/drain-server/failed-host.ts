@@ -48,7 +48,7 @@ export async function replaceFailedHost(pass: ServerPass): Promise<StepResult> {
     );
   const obstacle =
     (server.protectedFromScaleIn
-      ? "it is protected from scale-in: remove the protection"
+      ? "it is protected from scale-in (without the protection, Drover terminates it and restores the last snapshots)"
       : undefined) ??
     (await checkRecentSnapshots(pass, since)) ??
     (await checkCircuitBreaker(pass));

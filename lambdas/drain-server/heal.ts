@@ -110,7 +110,8 @@ async function replace(pass: ServerPass, server: Server, { why }: Fault): Promis
  */
 function checkMayReplace(pass: ServerPass, { protectedFromScaleIn }: Server): string | undefined {
   const { replacementFailedAt: failedAt } = pass.healing;
-  if (protectedFromScaleIn) return "it is protected from scale-in: remove the protection";
+  if (protectedFromScaleIn)
+    return "it is protected from scale-in (remove the protection to have it replaced)";
   if (failedAt && secondsBetween(failedAt, pass.now) < BREAKER_SECONDS) {
     const until = formatTime(addSeconds(failedAt, BREAKER_SECONDS));
     return `replacements are paused until ${until}, since the last attempt failed`;

@@ -379,10 +379,7 @@ export const makeEligible: JoinStep = {
 export function waitOrGiveUp(pass: JoinPass, why: string, detail?: string): StepResult {
   const whole = detail ? `${why}: ${detail}` : why;
   if (pass.isInService || pass.hookCompleted || pass.record.progress.gaveUp) {
-    return finish(
-      "not-pending",
-      `the launch hook timed out, or somebody else completed it; ${whole}`,
-    );
+    return finish("not-pending", `the instance no longer waits at a launch hook; ${whole}`);
   }
   if (!pass.pastDeadline) return again(pass.joinPolicy.pollSeconds, why, detail);
   giveUp(pass, whole);

@@ -78,7 +78,7 @@ put-event package.json  →  package.json is no event: it needs source, detail-t
 put-event file:{"source":"aws.ec2","detail-type":"x","account":123456789012}  →  account: must be text: put it in quotes
 put-event examples/terminate-event.json  →  add --now to give it the present time
 put-event examples/events/capacity-interruption.json --now  →  set a later time with --set
-put-event examples/terminate-event.json --set detail-type=Termination  →  this function does not handle
+put-event examples/terminate-event.json --set detail-type=Termination  →  Drover does not handle
 put-event examples/terminate-event.json --set detail.EC2InstanceId=web-1  →  detail.EC2InstanceId: must be an EC2
 put-event test/fixtures/events/alarm-cpu.json --now  →  detail.configuration.metrics: 
 put-event test/fixtures/events/instance-terminate-successful.json --now  →  (--no-check sends the event anyway)

@@ -305,7 +305,7 @@ const FAULTS: readonly (readonly [
   [
     "a token that may read nodes, but not drain them",
     () => narrowToken(true),
-    /can't check Nomad's permission to drain nodes: /,
+    /request for Nomad's permission to drain nodes failed: /,
     /sweep-source-unread/,
     () => narrowToken(false),
   ],
@@ -324,7 +324,7 @@ const FAULTS: readonly (readonly [
       for (const [id, { secretId }] of tokens) if (secretId === secret) tokens.delete(id);
       return sweep();
     },
-    /Drover's Lambda functions can't check Nomad's nodes: /,
+    /Drover's request for Nomad's nodes failed: /,
     /sweep-source-unread/,
     () => undefined,
   ],

@@ -296,7 +296,7 @@ it.each([
       plan: { ...plan, startedBy: "secrets-manager" },
       nothingSince: "2026-01-30T00:00:00.000Z",
     },
-    { age: "-", next: "due", state: "empty", waitsFor: "its first value" },
+    { age: "-", next: "due", state: "empty", waitsFor: "waits for its first value" },
   ],
   [
     "what holds nothing, since the first value did not work",

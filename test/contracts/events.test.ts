@@ -86,7 +86,7 @@ describe("what is wrong with an event is told by its field", () => {
   it("a stage of a refresh that nobody knows", () => {
     const type = "EC2 Auto Scaling Instance Refresh Forgotten";
     const event = { ...sampleEvent("instance-refresh-failed"), "detail-type": type };
-    expect(() => read(event)).toThrow(`this function does not handle "aws.autoscaling/${type}"`);
+    expect(() => read(event)).toThrow(`Drover does not handle "aws.autoscaling/${type}"`);
   });
 });
 

@@ -96,7 +96,7 @@ const STARTING: Readonly<Partial<Record<EventKind, readonly string[]>>> = {
 const refused = (refused: RegExp, resembles: EventKind, ...names: readonly string[]) =>
   names.map((name) => ({ name, refused, resembles }));
 const unknown = (...names: readonly string[]) =>
-  names.map((name) => ({ name, refused: /^source, detail-type: this function does not handle/ }));
+  names.map((name) => ({ name, refused: /^source, detail-type: Drover does not handle/ }));
 
 /** Every file in test/fixtures/events, with how Drover reads it. */
 export const FIXTURE_EVENTS: readonly FixtureEvent[] = [

@@ -91,7 +91,7 @@ export function parseMessage(text: string, format?: string): Message {
       (detailTypes ?? ["any"]).map((each) => typeOf(source, each)),
     );
     throw new UnparsableMessage(
-      `source, detail-type: this function does not handle "${type}"; known: ${known.join(", ")}`,
+      `source, detail-type: Drover does not handle "${type}"; known: ${known.join(", ")}`,
     );
   }
   // TypeScript can't see that the schema belongs to the kind.

@@ -64,7 +64,7 @@ export const NEWS = {
     "let-in-unproven": {
       says: "failed to join the cluster, as earlier instances did",
       meanwhile:
-        "The instance stays, and its node is ineligible. Drover has stopped replacing this group's instances that fail to join.",
+        "The instance stays, and its node is ineligible. Drover replaces such instances only for an occasional retry, or when the launch template changes.",
       needsYou: true,
     },
     "not-pending": { says: "no longer waits at a launch hook", meanwhile: FINISHED },

@@ -44,7 +44,7 @@ it.each([
   ["cluster.pools.default.instanceTypes", ["t4g.xlarge"], "warning", "smaller"],
   ["cluster.pools.db.volumes", [{ name: "pg", gigabytes: 500, ephemeral: true }], "confirm", "pg"],
   ["cluster.pools.default.meta", { tier: "web" }, "safe", "need a roll"],
-  ["cluster.pools.default.heal.replace", false, "warning", "stay"],
+  ["cluster.pools.default.heal.replace", false, "warning", "not replaced"],
   ["cluster.pools.default.heal.toleranceSeconds", 900, "safe", "no roll"],
   ["mode", "observe", "warning", "stops draining and healing nodes"],
   ["platform.ingress.internal", true, "refused", "without the ingress"],
