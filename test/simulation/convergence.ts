@@ -207,11 +207,7 @@ export const CONVERGENCE_INVARIANTS: Readonly<Record<string, Invariant>> = {
   // A node on which tasks fail stays cordoned until a person gives its data up.
   "in the end every node works": {
     atEnd: (world) => {
-      const kept = world
-        .members()
-        .filter(
-          (id) => holdsData(world, id) && world.cluster.nomad.faultOf(world.findNode(id)?.id),
-        );
+      const kept = brokenWithData(world);
       const faults = INVARIANTS["in the end every node works"].atEnd(world);
       return faults.filter(
         (how) => !kept.some((id) => how === `the node of ${id} is ready and ineligible`),
@@ -263,8 +259,18 @@ function pick<Value>(
   return Object.fromEntries(names.map((name) => [name, table[name]]));
 }
 
+/** The instances on which tasks fail, and whose data only a person may give up. */
+function brokenWithData(world: World): string[] {
+  const { nomad } = world.cluster;
+  return world
+    .members()
+    .filter((id) => holdsData(world, id) && nomad.faultOf(world.findNode(id)?.id));
+}
+
 /** An empty node is needed only for its data, the minimum, the headroom of a tenth, or the balance of the zones. */
 function needless(world: World): string[] {
+  // Such a node uses up the disruption budget while it is cordoned, so no other node may be removed.
+  if (brokenWithData(world).some((id) => !world.findNode(id)?.eligible)) return [];
   const members = [...world.group.members.values()];
   const used = members
     .flatMap(({ instanceId }) => world.running(instanceId))

@@ -88,9 +88,12 @@ function choiceFor(world: World, job: ModelJob): string | undefined {
 
 /** Whether an instance has data that only a person may give up. */
 export function holdsData(world: World, id: string): boolean {
-  const waiting = world.cluster.nomad
-    .allocationsOn(world.findNode(id)?.id ?? "")
-    .filter((each) => each.starts > 0 && (awaitsRescheduling(each) || !terminal(each)));
+  const allocations = world.cluster.nomad.allocationsOn(world.findNode(id)?.id ?? "");
+  // An allocation that never starts still has the sticky disk of its predecessor on the node.
+  const started = new Set(allocations.filter(({ starts }) => starts > 0).map(({ job }) => job.id));
+  const waiting = allocations.filter(
+    (each) => started.has(each.job.id) && (awaitsRescheduling(each) || !terminal(each)),
+  );
   const jobs = [...world.running(id), ...waiting].map(({ job }) => job);
   return [...jobs, ...(world.dataOn.get(id) ?? [])].some((job) => hasLocalData(world, job));
 }

@@ -150,13 +150,21 @@ function downForLong(world: World, broken: Broken): void {
     if (world.scenes > 1) return;
     const now = world.clock.now();
     for (const { id } of world.setting.jobs) {
-      if (world.cluster.nomad.serving(id).length > 0) servedAt.set(id, now);
+      if (world.cluster.nomad.serving(id).length > 0 || hasNoWayBack(world, id))
+        servedAt.set(id, now);
       if (secondsBetween(servedAt.get(id) ?? now, now) > THERE_AND_BACK_SECONDS)
         broken(`${id} is down`);
     }
     if (now <= world.busyUntil) world.clock.in(LOOK_SECONDS, look);
   };
   world.clock.in(0, look);
+}
+
+/** A roll without `settle` can replace the last old node with capacity for a job before a late crash shows. */
+function hasNoWayBack({ cluster: { nomad }, image }: World, id: string): boolean {
+  if (!image.failure?.afterSeconds) return false;
+  const old = [...nomad.state.nodes.values()].filter((node) => !nomad.faultOf(node.id));
+  return old.every((node) => node.status !== "ready" || misfit(nomad.state, nomad.job(id), node));
 }
 
 /** A roll leaves a cause outside the nodes two minutes to show on the old ones. */
