@@ -39,7 +39,7 @@ const STORIES: Readonly<Record<StoryName, string>> = {
   missed: "the event of a terminate hook is lost, and the sweep finds the waiting instance",
   platform:
     "a service is deployed, called and measured, and its node is drained without a failed request",
-  roll: "a group gets a new image: the roll stops at one instance if it is broken, and completes once it is fixed (4 minutes)",
+  roll: "a roll to a broken image stops at one instance, and completes once the image is fixed (4 minutes)",
   scale:
     "a pool grows from zero for a batch job, reports a task that is too large, and returns to zero (2 minutes)",
   server: "a server is lost, its raft peers are removed, and its replacement becomes a voter",

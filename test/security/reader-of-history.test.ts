@@ -54,7 +54,7 @@ describe("a reader finds no secret in what a restart of agents wrote:", () => {
     world.cluster.aws.runCommand.execute = () => ({ exitStatus: 1, output });
     await world.kill(world.first, "nomad");
     world.hint(world.first);
-    await world.until(async () => (await world.history()).some((text) => /it wrote/.test(text)));
+    await world.until(async () => (await world.history()).some((text) => /; output:/.test(text)));
     const everything = JSON.stringify([world.journal.all(), world.nodes.all(), world.ports.told]);
     expect(everything).toContain("no route to host");
     for (const secret of secrets) expect(everything).not.toContain(secret);
