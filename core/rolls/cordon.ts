@@ -202,12 +202,13 @@ function isBetweenMoves(roll: Roll): boolean {
 function isAboutToMove(node: RunNode, roll: Roll): boolean {
   const { phase = "waiting", blockers } = node;
   if (phase === "moving" || phase === "empty") return phase === "moving";
-  const isBlockedByOtherDrains = blockers?.every(({ blocker }) =>
+  const lacksReplicas = blockers?.every(({ blocker }) =>
     ["degraded", "last-replica"].includes(blocker),
   );
-  if (blockers) return isBlockedByOtherDrains === true && !hasLastingBlocker(node);
+  if (blockers && (!lacksReplicas || hasLastingBlocker(node))) return false;
+  // Without an earlier drain that explains the missing replicas, the service may stay degraded for hours.
   const isNext = inProgress(roll).some((each) => each.phase === "empty");
-  return isNext || secondsSinceAdvance(roll) < BEGIN_SECONDS;
+  return isNext || secondsSinceAdvance(roll) < (blockers ? BRIEF_SECONDS : BEGIN_SECONDS);
 }
 
 /**

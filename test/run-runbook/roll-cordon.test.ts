@@ -139,6 +139,29 @@ it("a job that waited before the cordon gets the outdated nodes within minutes, 
   expect(nomad.serving("picky")).toHaveLength(1);
 });
 
+it("lifts the cordon while a drain waits for a service that stays degraded", async () => {
+  const group = { instances: 3, image: {}, hooks: [LAUNCH_HOOK, TERMINATE_HOOK] };
+  const scenario = await Runbooks.atWork(
+    { group, config: WHOLE_CLUSTER },
+    { id: "api", count: 3, reschedule: { attempts: 0 } },
+  );
+  scenario.autoscale();
+  const { nomad } = scenario.cluster;
+  for (const replica of nomad.serving("api").slice(0, 2)) nomad.failAllocation(replica);
+  const hosts = scenario.hostsOf("api");
+  scenario.cluster.releaseImage(GROUP, {});
+  const id = scenario.ask("Roll Group", { group: GROUP, settle: "1m" });
+  await scenario.until(() => scenario.run(id)?.cordon?.isSet === true, 3_600);
+  let cordonedMinutes = 0;
+  for (let minute = 0; minute < 120; minute++) {
+    await scenario.clock.advance(60);
+    if (hosts.some((each) => !scenario.node(each)?.eligible)) cordonedMinutes += 1;
+  }
+  expect(scenario.run(id)?.finished).toBeUndefined();
+  expect(scenario.hostsOf("api")).toEqual(hosts);
+  expect(cordonedMinutes).toBeLessThanOrEqual(6);
+});
+
 it("a job that waits in another node pool leaves them cordoned", async () => {
   const { scenario, eligible } = await cordoned();
   scenario.cluster.nomad.registerJob({ id: "elsewhere", nodePool: "batch" });
