@@ -269,7 +269,9 @@ function brokenWithData(world: World): string[] {
 
 /** An empty node is needed only for its data, the minimum, the headroom of a tenth, or the balance of the zones. */
 function needless(world: World): string[] {
-  // Such a node uses up the disruption budget while it is cordoned, so no other node may be removed.
+  // An unhealthy node that its data keeps uses up the disruption budget, so no other node may be removed.
+  const lacksConsul = (id: string) => !world.cluster.machines.find(id)?.consul.runs;
+  if (world.members().some((id) => holdsData(world, id) && lacksConsul(id))) return [];
   if (brokenWithData(world).some((id) => !world.findNode(id)?.eligible)) return [];
   const members = [...world.group.members.values()];
   const used = members
