@@ -89,7 +89,9 @@ async function expectInterruptionNamed({ start, drover }) {
     .toBe("Backup");
   interrupted.child.kill("SIGINT");
   expect((await interrupted.ended).code).not.toBe(0);
-  expect(await drover("status --config mine.yaml")).toEqual(exit(0, /Unfinished: .* left Backup/));
+  expect(await drover("status --config mine.yaml")).toEqual(
+    exit(0, /Unfinished: .* Still to do: Backup/),
+  );
   expect(await drover("plan mine.yaml --detailed-exitcode")).toEqual(
     exit(2, /is unfinished. These stacks remain: Backup.* Verdict: warning/),
   );
