@@ -17,7 +17,9 @@ describe("a machine whose parameter can't be written", () => {
     const handed = world.history().match(/^had a wrapped secret id.*/gm);
     expect(handed).toEqual([`had a wrapped secret id ready under /proxies/vault on ${good}`]);
     expect(world.history()).toMatch(
-      new RegExp(`can't deliver the current credential: ${refused} got no wrapping: .*AccessDenied`),
+      new RegExp(
+        `can't deliver the current credential: ${refused} got no wrapping: .*AccessDenied`,
+      ),
     );
     // In every look of an hour.
     expect(world.metric(METRICS.rotationUndone)).toBeGreaterThanOrEqual(11);
