@@ -173,7 +173,7 @@ it("lists services with faults first, and shows markup in names and logs as text
   );
   await sees(
     page.locator(".heading"),
-    "6 task groups: 2 in trouble, 1 with all replicas on one node, 1 would",
+    "6 task groups: 2 in trouble, 1 with all replicas on one node, 1 could start without its data, 1 would",
   );
   const drainOf = (job: string) =>
     page
