@@ -213,6 +213,9 @@ inPool(
 inPool("reverted", "an auto_revert to the count of a surge is reported", async (run) => {
   const job = await run("web", "reverts = true");
   const ended = await submitDuringSurge(job, "reverted", "reverts = true\nbroken = true");
-  expect(ended).toMatchObject({ outcome: "incomplete", why: expect.stringMatching(/count/) });
+  expect(ended).toMatchObject({
+    outcome: "incomplete",
+    why: expect.stringContaining("could not scale it back to 1"),
+  });
   await until(async () => (await job.running()).length === 2);
 });
