@@ -52,7 +52,9 @@ export function deploymentsContract(cluster: () => Cluster): void {
       const [, second] = cluster().nodes;
       await nomad().setEligibility(second.id, false);
       await job.register();
-      expect([await job.whyBlocked(), await queued(id)]).toEqual(["distinct_hosts", 1]);
+      expect(await job.whyBlocked()).toBe("distinct_hosts");
+      // Nomad creates the blocked evaluation before it updates the job's summary.
+      await until(async () => (await queued(id)) === 1);
       await job.deployed(0, "failed");
       await until(async () => (await nomad().blockedGroups(job.ref)).size === 0);
       expect(await queued(id)).toBe(0);
