@@ -25,25 +25,25 @@ export function notificationEventOf(
   about: Notifications["about"],
 ): NotificationEvent | undefined {
   const { says, meanwhile } = newsOf(event);
-  const isRun = event["detail-type"] === "Run";
-  if (isRun && event.detail.dryRun) return undefined;
+  if (event["detail-type"] === "Run" && event.detail.dryRun) return undefined;
   if (about === "essentials" && !isEssential(event)) return undefined;
   const described = describe(event);
-  const hasOwnMessage = isRun || ("job" in event.detail && !event.detail.isOneOfMany);
   return {
     ...described,
     kind: `${event["detail-type"]}/${described.kind}`,
-    name: oneLine(described.name, MAX_CHARACTERS),
-    why: oneLine(described.why, hasOwnMessage ? MAX_SINGLE_EVENT_CHARACTERS : MAX_CHARACTERS),
+    name: oneLine(described.name, MAX_NAME_CHARACTERS),
+    why: oneLine(described.why, MAX_REASON_CHARACTERS),
     says,
     meanwhile,
   };
 }
 
 /** Texts are truncated, because parts of them come from outside Drover. */
-const MAX_CHARACTERS = 300;
-/** A higher limit for a run or a job, whose event gets a message of its own with causes and remedies. */
-const MAX_SINGLE_EVENT_CHARACTERS = 1_500;
+const MAX_NAME_CHARACTERS = 300;
+/** A reason often ends with the command that repairs the problem, so the limit is generous. */
+const MAX_REASON_CHARACTERS = 1_500;
+/** The reasons in a message share this limit equally. */
+const MAX_MESSAGE_CHARACTERS = 3_000;
 
 function describe(event: DroverEvent): Omit<NotificationEvent, "says" | "meanwhile"> {
   switch (event["detail-type"]) {
@@ -105,7 +105,7 @@ function describeJob(
   job: string,
   { finding, why, command = "drover status", isOneOfMany, at }: FindingDetail,
 ): Omit<NotificationEvent, "says" | "meanwhile"> {
-  const one = { what: job, command: oneLine(command, MAX_SINGLE_EVENT_CHARACTERS) };
+  const one = { what: job, command: oneLine(command, MAX_REASON_CHARACTERS) };
   return {
     kind: isOneOfMany ? finding : `${finding}/${job}`,
     // The sweep reports each outage once, so a second event is a new outage.
@@ -197,9 +197,13 @@ export function messageOf(record: NotificationRecord): Message {
   return {
     id,
     count,
-    title: oneLine(`${isOne ? "" : `${count} `}${what}: ${says}`, MAX_CHARACTERS),
+    title: oneLine(`${isOne ? "" : `${count} `}${what}: ${says}`, MAX_NAME_CHARACTERS),
     lines: [
-      ...first.map(({ name, why }) => (isOne || name === why ? why : `${name}: ${why}`)),
+      ...first.map(({ name, why }) => {
+        const reason = oneLine(why, MAX_MESSAGE_CHARACTERS / first.length);
+        // A finding about a group has no name but the beginning of its reason.
+        return isOne || name === oneLine(why, MAX_NAME_CHARACTERS) ? reason : `${name}: ${reason}`;
+      }),
       ...(more > 0 ? [`and ${more} more since ${since} UTC`] : []),
     ],
     meanwhile,

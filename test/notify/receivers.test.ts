@@ -68,6 +68,25 @@ describe("what others have written", () => {
     );
   });
 
+  it.each([
+    [1, 1_200],
+    [2, 1_200],
+    [5, 601],
+  ])("of %i findings has up to %i characters each", async (count, length) => {
+    const world = new Notifying();
+    const reasons = Array.from({ length: count }, (_, at) =>
+      `${at}${" word".repeat(239)} end`.padEnd(1_200, "."),
+    );
+    for (const why of reasons)
+      world.tell("Finding", { finding: "instance-refresh", group: "web", why });
+    await world.clock.advance(180);
+    const [message] = world.slack.messages.values();
+    const lines = message?.lines.slice(1, 1 + count);
+    expect(lines?.toSorted()).toEqual(
+      reasons.map((why) => (length < why.length ? `${why.slice(0, length - 1)}…` : why)),
+    );
+  });
+
   it("fits into the subject of a mail", async () => {
     const world = new Notifying({ notifications: TO.sns });
     const group = `Zürich\r\nBcc: ${"x".repeat(200)}`;
