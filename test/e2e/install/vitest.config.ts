@@ -1,11 +1,14 @@
 import { defineConfig } from "vitest/config";
 
+/** Only ends what hangs. The trial deploys many times, which can take over 20 minutes beside two clusters. */
+const HANGS_MILLISECONDS = 3_600_000;
+
 /** Installs the package as its users do. It needs npm's registry. */
 export default defineConfig({
   test: {
     include: ["test/e2e/install/*.spec.ts"],
     globalSetup: "test/e2e/machinery/programs.ts",
-    testTimeout: 1_200_000,
-    hookTimeout: 1_200_000,
+    testTimeout: HANGS_MILLISECONDS,
+    hookTimeout: HANGS_MILLISECONDS,
   },
 });
