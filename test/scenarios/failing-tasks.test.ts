@@ -167,6 +167,17 @@ describe("a node on which every task fails", () => {
     expect(journal).toMatch(/tasks-failing/);
   });
 
+  it("gets no probe from Diagnose Nodes, which says so", async () => {
+    const { world, id, breakNode } = await withFreeNode();
+    breakNode("setup");
+    await world.clock.advance(20);
+    ask(world, "Diagnose Nodes", { nodes: [id], id: "why" });
+    await world.clock.advance(10);
+    const journal = JSON.stringify(world.ports.table.partition("run#why"));
+    expect(journal).toContain("a diagnosis or dry run starts no job");
+    expect(probesIn(world)).toEqual([]);
+  });
+
   it("is eligible again when it is only reported", async () => {
     const { world, id, breakNode, cordoned } = await withFreeNode({ replace: false });
     breakNode("setup");
