@@ -9,7 +9,7 @@ const LIMIT_MILLISECONDS = 900_000;
 /** Answers 503 for `WARM` seconds, and then with `STATUS`. */
 const SERVER = String.raw`
   $SIG{PIPE} = "IGNORE";
-  $server = IO::Socket::INET->new(LocalAddr => $ENV{NOMAD_ADDR_http}, Listen => 20) or die;
+  $server = IO::Socket::INET->new(LocalAddr => $ENV{NOMAD_ADDR_http}, Listen => 20, ReuseAddr => 1) or die;
   while ($c = $server->accept) {
     sysread $c, $_, 4096;
     printf $c "HTTP/1.0 %d -\r\n\r\n", time - $^T < $ENV{WARM} ? 503 : $ENV{STATUS};
