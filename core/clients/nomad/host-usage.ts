@@ -12,9 +12,9 @@ export interface Usage {
 /** What a client's whole machine uses. A resource is undefined if the client could not measure it. */
 export type HostUsage = Readonly<Record<"cpu" | "memory" | "disk", Usage | undefined>>;
 
-/** A client reports size 0 for a resource that it could not measure. */
+/** A client reports size 0 for a resource that it could not measure, and slightly more than 100% for busy cores. */
 const usage = (size: number, usedPercent: number): Usage | undefined =>
-  size > 0 ? { size, usedPercent } : undefined;
+  size > 0 ? { size, usedPercent: Math.min(usedPercent, 100) } : undefined;
 
 const Stats = z
   .object({
