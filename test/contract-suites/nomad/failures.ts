@@ -145,13 +145,17 @@ export function causesContract(cluster: () => Cluster): void {
         task: { ShutdownDelay: 1e9, Config: { command: "/bin/sleep", args: ["600"] } },
         group: { Networks: [{ DynamicPorts: [{ Label: "web" }] }], Services: [service] },
       });
-      await job.once(({ healthy }) => healthy === false);
+      await job.once(({ healthy, startedAt }) => healthy === false && startedAt);
       await job.stop();
-      await until(async () => {
+      const events = async () => {
         const [{ TaskStates }] = await get("/v1/job/contract-delay/allocations");
-        const types = TaskStates.t.Events.map(({ Type }) => Type).join();
-        return types.includes("Killing,Waiting for shutdown delay,Terminated");
-      });
+        return TaskStates.t.Events.map(({ Type }) => Type).join();
+      };
+      await until(async () => (await events()).includes("Terminated"));
+      // Nomad begins the delay and records the stop in two goroutines, so either event can come first.
+      expect(await events()).toMatch(
+        /(Killing,Waiting for shutdown delay|Waiting for shutdown delay,Killing),Terminated/,
+      );
       expect((await job.once(() => true)).failure.kind).toBe("check");
     });
 
