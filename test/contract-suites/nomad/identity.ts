@@ -1,4 +1,4 @@
-import { expect, onTestFinished, test } from "vitest";
+import { expect, test } from "vitest";
 import { allocationsOf, type Cluster, type OwnAgents, operator } from "./clusters.ts";
 import { clientOf, jobBody, runOn } from "./jobs.ts";
 
@@ -9,7 +9,9 @@ const OUTAGE_SECONDS = 75;
 
 /** What becomes of clients whose identity expires while the servers are down. On a real Nomad it takes three minutes. */
 export function identityContract(name: string, setup: () => Promise<Cluster & OwnAgents>): void {
-  test(`Nomad contract: ${name}: a client with an expired identity is denied until its agent restarts`, async () => {
+  test(`Nomad contract: ${name}: a client with an expired identity is denied until its agent restarts`, async ({
+    onTestFinished,
+  }) => {
     const cluster = await setup();
     onTestFinished(() => cluster.stop());
     const nomad = clientOf(cluster);

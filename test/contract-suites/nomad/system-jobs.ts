@@ -1,4 +1,4 @@
-import { afterEach, describe, expect, onTestFinished, test } from "vitest";
+import { afterEach, describe, expect, test } from "vitest";
 import { createSweepNomadClient } from "../../../lambdas/sweep/clients/cluster.ts";
 import type { Cluster } from "./clusters.ts";
 import { jobsIn } from "./jobs.ts";
@@ -9,11 +9,13 @@ const NO_DEPLOYMENT = { Update: { MaxParallel: 0 } };
 /** What an evaluation does to a system job whose allocation has failed. */
 export function systemJobsContract(cluster: () => Cluster): void {
   const { nomad, until, jobOf, tidy } = jobsIn(cluster);
+  // The global `onTestFinished` fails while another part of the contract runs concurrently.
+  const openClients = [];
 
   async function systemJob(id: string) {
     const token = await cluster().createToken("everywhere");
     const survey = createSweepNomadClient({ address: cluster().address, token: async () => token });
-    onTestFinished(survey.close);
+    openClients.push(survey);
     const list = async (status) =>
       (await survey.systemAllocations(status)).filter(({ jobId }) => jobId === id);
     return {
@@ -32,7 +34,10 @@ export function systemJobsContract(cluster: () => Cluster): void {
   }
 
   describe("system jobs", () => {
-    afterEach(tidy);
+    afterEach(async () => {
+      await Promise.all(openClients.splice(0).map((client) => client.close()));
+      await tidy();
+    });
 
     test("failed allocations stay until any node is evaluated", async () => {
       const job = await systemJob("contract-system-fails");
