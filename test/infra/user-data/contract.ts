@@ -145,7 +145,8 @@ function userDataAgain(world: () => UserDataWorld): void {
       const booted = boot(600, { returnSeconds: 600 });
       await expect.poll(() => machine.commands.match(/get-parameter/g)?.length).toBeGreaterThan(2);
       machine.introduce(await introductionBy(world().server));
-      expect(await booted).toMatchObject({ status: 0 });
+      const { status, printed } = await booted;
+      expect(status, printed).toBe(0);
       expect(token()).not.toBe(first);
     });
 

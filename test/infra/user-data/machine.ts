@@ -6,6 +6,7 @@ import {
   mkdtempSync,
   readdirSync,
   readFileSync,
+  renameSync,
   rmSync,
   writeFileSync,
 } from "node:fs";
@@ -86,9 +87,10 @@ export class Machine {
     for (const tool of TOOLS) this.#command(tool, `exec ${pathOf(tool)} "$@"`);
   }
 
-  /** Drover puts it into the parameter. */
+  /** Stores the introduction atomically, as Parameter Store does: a running script may read it at any moment. */
   introduce(introduction: IntroductionParameter): void {
-    this.write("introduction.json", JSON.stringify(introduction));
+    this.write("introduction.new", JSON.stringify(introduction));
+    renameSync(this.file("introduction.new"), this.file("introduction.json"));
   }
 
   /** The next such command fails. */
