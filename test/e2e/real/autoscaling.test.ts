@@ -84,9 +84,10 @@ async function scaleUpDuringRoll(autoscaler: Autoscaler, web: Workload) {
 }
 
 async function scaleDuringShrink(autoscaler: Autoscaler, web: Workload) {
-  // Going from 2 to 4 leaves no node empty, so that shrinking has to move a replica.
+  // No node may be empty, so that shrinking has to move a replica. Nomad spreads replicas that are added one at a time
+  // to the empty nodes, but may put two that are added at once on the same node.
   autoScaling.updateGroup(POOL, { min: 3 });
-  for (const replicas of [2, 4]) {
+  for (const replicas of [2, 3, 4]) {
     await autoscaler.scaleTo(replicas);
     await settledAt(web, { replicas, nodes: 3 });
   }
