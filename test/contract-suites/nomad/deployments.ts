@@ -48,7 +48,9 @@ export function deploymentsContract(cluster: () => Cluster): void {
     test("a job that is partly placed loses its blocked evaluation at the deadline, and capacity then changes nothing", async () => {
       const id = "contract-partly-placed";
       const group = { Constraints: [{ Operand: "distinct_hosts", RTarget: "true" }] };
-      const job = jobOf({ id, count: 2, update: SHORT_DEADLINE, group });
+      // The scaled version keeps these deadlines, and has to meet them on a busy machine.
+      const update = { HealthyDeadline: 20e9, ProgressDeadline: 22e9 };
+      const job = jobOf({ id, count: 2, update, group });
       const [, second] = cluster().nodes;
       await nomad().setEligibility(second.id, false);
       await job.register();

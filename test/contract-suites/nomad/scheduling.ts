@@ -21,6 +21,8 @@ const CHECKED = {
   ],
 };
 
+/** Only for a version that has to fail: on a busy machine, a healthy task can miss these deadlines. */
+const FAILING_CANARY = { Canary: 1, HealthyDeadline: 3e9, ProgressDeadline: 6e9 };
 const NO_RETRIES = {
   RestartPolicy: { Attempts: 0, Mode: "fail" },
   ReschedulePolicy: { Attempts: 0, Unlimited: false },
@@ -266,15 +268,12 @@ export function schedulingContract(cluster: () => Cluster): void {
 
     test.each([
       ["awaits its promotion", {}, "running"],
-      ["has failed", { fault: "driver", group: NO_RETRIES }, "failed"],
+      ["has failed", { fault: "driver", group: NO_RETRIES, update: FAILING_CANARY }, "failed"],
     ] as const)(
       "once its own deployment is collected, a moved replica gets the version of a canary that %s",
       async (_name, changes, status) => {
         const id = `contract-canary-${status}`;
-        const job = jobOf({
-          id,
-          update: { Canary: 1, HealthyDeadline: 3e9, ProgressDeadline: 6e9 },
-        });
+        const job = jobOf({ id, update: { Canary: 1 } });
         await job.runOnFirst();
         const [first, second] = cluster().nodes;
         await nomad().drain(first.id, NO_DEADLINE);
@@ -299,11 +298,7 @@ export function schedulingContract(cluster: () => Cluster): void {
       const job = jobOf({ id: "contract-bad-canary" });
       await job.runOnFirst();
       const before = await job.copies();
-      await job.register({
-        image: "2",
-        neverHealthy: true,
-        update: { Canary: 1, HealthyDeadline: 3e9, ProgressDeadline: 6e9 },
-      });
+      await job.register({ image: "2", neverHealthy: true, update: FAILING_CANARY });
       await job.deployed(1, "failed");
       await until(async () => (await job.stopped()).length > 0);
       expect(await job.copies()).toEqual(before);
