@@ -114,7 +114,10 @@ export class ModelCluster {
 
   /** Sets an instance's agent up anew: the old node falls silent, and another one registers. */
   reinstallAgent(instanceId: string): void {
-    this.#machine(instanceId).reinstallNomad();
+    // The introduction token of the first installation may have expired.
+    const { nodePool } = this.nomad.node(this.nodeId(instanceId));
+    const token = this.nomad.introductions?.issue(instanceId, nodePool, 300);
+    this.#machine(instanceId).reinstallNomad(token);
   }
 
   /** An agent of a machine dies without a word; a restart brings it back. */

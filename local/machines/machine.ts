@@ -190,9 +190,14 @@ export class Machine {
   }
 
   /** Its Nomad client is set up anew: the old node falls silent, and another one registers. */
-  reinstallNomad(): void {
+  reinstallNomad(nomadIntroductionToken: string | undefined): void {
     this.nomad.stop();
-    this.nomad.startedLongAgo(this.#introduction ?? { nodeName: this.instance.id });
+    this.#introduction = {
+      nodeName: this.instance.id,
+      ...this.#introduction,
+      ...(nomadIntroductionToken && { nomadIntroductionToken }),
+    };
+    this.nomad.startedLongAgo(this.#introduction);
   }
 
   #boot(): void {
