@@ -115,7 +115,7 @@ export class ModelCluster {
   /** Sets an instance's agent up anew: the old node falls silent, and another one registers. */
   reinstallAgent(instanceId: string): void {
     // The introduction token of the first installation may have expired.
-    const { nodePool } = this.nomad.node(this.nodeId(instanceId));
+    const nodePool = this.nomad.node(this.nodeId(instanceId))?.nodePool ?? "default";
     const token = this.nomad.introductions?.issue(instanceId, nodePool, 300);
     this.#machine(instanceId).reinstallNomad(token);
   }
