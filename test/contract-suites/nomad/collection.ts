@@ -1,7 +1,7 @@
 import { afterEach, describe, expect, test } from "vitest";
 import { NomadNodeId } from "../../../core/contracts/ids.ts";
-import { allocationsOf, type Cluster, operator } from "./clusters.ts";
-import { clientOf, runOn, tidyUp } from "./jobs.ts";
+import { allocationsOf, type Cluster } from "./clusters.ts";
+import { clientOf, runOn, stopJob, tidyUp } from "./jobs.ts";
 
 const JOBS = ["contract-gc-a", "contract-gc-b", "contract-gc-c"] as const;
 const NOT_TESTED = "\n*** NOT TESTED: adding a client to a Nomad that was not started here\n";
@@ -24,7 +24,7 @@ export function collectionContract(cluster: () => Cluster): void {
         /** Stops a job. @returns whether its directory is there. */
         async stop(job: string) {
           const read = async () => (await allocationsOf(nomad, node, job))[0];
-          await operator(cluster(), "DELETE", `/v1/job/${job}`);
+          await stopJob(cluster(), job);
           await cluster().until(async () => (await read())?.clientStatus === "complete", 15);
           const id = (await read())?.id ?? "";
           return () => cluster().hasDirectory(id);

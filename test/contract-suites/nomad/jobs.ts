@@ -158,10 +158,26 @@ export async function runOn(
   for (const other of others) await nomad.setEligibility(other.id, true);
 }
 
+/**
+ * Stops a job. Nomad stores the job's running version again when its deployment succeeds, which
+ * undoes a stop of the same moment. Such a job is stopped a second time.
+ */
+export async function stopJob(cluster: Cluster, id: string): Promise<void> {
+  const status = async () => {
+    const latest = await operator(cluster, "GET", `/v1/job/${id}/deployment`);
+    return (latest as { Status: string } | null)?.Status;
+  };
+  const wasDeploying = (await status()) === "running";
+  await operator(cluster, "DELETE", `/v1/job/${id}`);
+  if (!wasDeploying) return;
+  await cluster.until(async () => (await status()) !== "running", 15);
+  if ((await status()) === "successful") await operator(cluster, "DELETE", `/v1/job/${id}`);
+}
+
 /** Ends the jobs and lets both nodes take work again. */
 export async function tidyUp(cluster: Cluster, jobIds: readonly string[]): Promise<void> {
   const nomad = clientOf(cluster);
-  for (const id of jobIds) await operator(cluster, "DELETE", `/v1/job/${id}`);
+  for (const id of jobIds) await stopJob(cluster, id);
   for (const node of cluster.nodes) {
     if (!(await nomad.node(node.id))) continue;
     await operator(cluster, "POST", `/v1/node/${node.id}/drain`, { MarkEligible: true });

@@ -8,7 +8,7 @@ import { InstanceId, NomadNodeId } from "../../../core/contracts/ids.ts";
 import { createSweepNomadClient } from "../../../lambdas/sweep/clients/cluster.ts";
 import { tailOf } from "../../../views/sources/logs.ts";
 import { allocationsOf, type Cluster, operator } from "./clusters.ts";
-import { clientOf, jobBody, jobsIn, runOn, tidyUp } from "./jobs.ts";
+import { clientOf, jobBody, jobsIn, runOn, stopJob, tidyUp } from "./jobs.ts";
 
 const NOBODY = NomadNodeId.parse("00000000-0000-0000-0000-000000000000");
 
@@ -247,7 +247,7 @@ export function surveyContract(cluster: () => Cluster): void {
       const one = { nodeId: node.id, group: "g", isCanary: false };
       await cluster().until(async () => (await nomad.copies(named)).length === 2, 20);
       expect(await nomad.copies(named)).toMatchObject([one, one]);
-      await operator(cluster(), "DELETE", `/v1/job/${SURVEY_JOB}`);
+      await stopJob(cluster(), SURVEY_JOB);
       await cluster().until(async () => (await nomad.copies(named)).length === 0, 2.5);
     }, 60_000);
 
