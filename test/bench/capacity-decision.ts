@@ -100,7 +100,9 @@ function answer({ pathname, searchParams }: URL): { value: unknown; next?: numbe
     const ids = /\((.*)\)/.exec(searchParams.get("filter") ?? "")?.[1]?.split("|") ?? [];
     // A real entry has about 200 bytes for each allocation.
     const Unread = "x".repeat(2_500);
-    return { value: ids.map((ID) => ({ ID, Namespace: "default", ModifyIndex: 0, Unread })) };
+    const entry = { Namespace: "default", ModifyIndex: 0, Unread };
+    const typeOf = (ID: string) => (ID.startsWith("batch") ? "batch" : "service");
+    return { value: ids.map((ID) => ({ ...entry, ID, Type: typeOf(ID) })) };
   }
   if (kind === "acl") return { value: { Type: "management" } };
   return { value: part ? { Summary: { g: { Queued: NODES / WAITING } } } : job(id) };
@@ -186,13 +188,20 @@ async function pass(): Promise<number> {
   return secondsSince(began) - answering;
 }
 
+/** A pass that has to reach its decision, since a pass that fails early would look fast. */
+async function decision(): Promise<number> {
+  added = 0;
+  const seconds = await pass();
+  if (added !== NODES / 10 || !stored?.unneeded.length) {
+    throw new Error(`the decision is wrong: ${added} added, ${stored?.waiting?.why}`);
+  }
+  return seconds;
+}
+
 // A new instance of the function may need several passes to read all nodes and jobs.
 const firstPassSeconds = await pass();
 for (let read = 1_000; read < NODES + SERVICES; read += 1_000) await pass();
-const seconds = percentile([await pass(), await pass(), await pass()], 0.5);
-if (added !== NODES / 10 || !stored?.unneeded.length) {
-  throw new Error(`the decision is wrong: ${added} added, ${stored?.waiting?.why}`);
-}
+const seconds = percentile([await decision(), await decision(), await decision()], 0.5);
 console.log(
   JSON.stringify({
     by: "a decision",
@@ -200,7 +209,7 @@ console.log(
     allocations: 10 * NODES,
     waiting: NODES,
     added,
-    unneeded: stored.unneeded.length,
+    unneeded: stored?.unneeded.length,
     seconds: round(seconds),
     firstPassSeconds: round(firstPassSeconds),
     peakMegabytes: Math.round(process.resourceUsage().maxRSS / 1_024),
