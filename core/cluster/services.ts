@@ -3,13 +3,7 @@ import { PortError } from "../engine/ports/index.ts";
 import { type CheckedReplica, consulByNode, openChecks } from "./checks.ts";
 import type { Allocation, Consul, Nomad } from "./ports/cluster.ts";
 import type { Ports } from "./ports/index.ts";
-import {
-  type Job,
-  type JobRef,
-  type Replica,
-  STICKY_DISK,
-  type TaskGroup,
-} from "./ports/workloads.ts";
+import type { Job, JobRef, Replica, TaskGroup } from "./ports/workloads.ts";
 import {
   type CheckState,
   errorOf,
@@ -188,12 +182,11 @@ export async function readService(
   const localData = new Set(
     [group, ...own.map(({ outline }) => outline)].flatMap((each) => each.localData),
   );
-  if (own.length > 0 && own.every(({ hasEmptyDisk }) => hasEmptyDisk))
-    localData.delete(STICKY_DISK);
+  const hasNeverStarted = own.length > 0 && own.every(({ outline }) => outline.hasNeverStarted);
   const siblings = all.filter((replica) => replica.group !== ref.group);
   return {
     job,
-    group: { ...group, localData: [...localData] },
+    group: { ...group, localData: [...localData], ...(hasNeverStarted && { hasNeverStarted }) },
     replicas,
     siblings,
     responding: started.filter((each) => isResponding(stateOf(each))),

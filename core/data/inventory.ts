@@ -38,7 +38,9 @@ export function heldData(
     const isInUse = present.some(writesData) || isUnreachable;
     const written = new Set([
       ...(before?.localData ?? []),
-      ...groupAllocations.flatMap(({ outline }) => outline.localData),
+      ...groupAllocations.flatMap(({ outline }) =>
+        outline.hasNeverStarted ? [] : outline.localData,
+      ),
     ]);
     if (!isUnreachable && !present.some(({ outline }) => outline.disk === "sticky"))
       written.delete(STICKY_DISK);

@@ -4,7 +4,7 @@ import type { JobRef, TaskGroupOutline } from "../cluster/ports/workloads.ts";
 import type { DisruptionPolicy } from "../contracts/config/disruption.ts";
 import { encodeMount, mountSourceOf } from "../contracts/stored/local-data.ts";
 
-type DataWriter = JobRef & Pick<TaskGroupOutline, "overrides" | "localData">;
+type DataWriter = JobRef & Pick<TaskGroupOutline, "overrides" | "localData" | "hasNeverStarted">;
 
 /**
  * Whether an allocation of the task group has data on its node: local data, data on a kept volume, or a disk that has to
@@ -70,6 +70,7 @@ function isKept(data: string, { keptMounts = [] }: DisruptionPolicy): boolean {
 /** The task group's data that a replacement does not get, and whose loss neither the policy nor the job's `meta` accepts. */
 export function localDataOf(group: DataWriter, policy?: DisruptionPolicy): readonly string[] {
   if (group.localData.length === 0 || !policy) return group.localData;
+  if (group.hasNeverStarted) return [];
   const unkept = withoutKeptData(group.localData, policy);
   if (group.overrides.leaveData === false) return unkept;
   if (rulesFor(group, policy).leaveData) return [];

@@ -115,7 +115,8 @@ export function leftDataBlockersOf(
 ): NamedMove[] {
   return kept.flatMap((data) => {
     const service = services.find(({ group }) => isSameGroup(refOf(group), data));
-    const left = data.localData.filter((each) => !service?.group.localData.includes(each));
+    const accounted = service?.group.hasNeverStarted ? [] : service?.group.localData;
+    const left = data.localData.filter((each) => !accounted?.includes(each));
     const runsElsewhere = data.isReplicated && data.state === "moved";
     if (left.length === 0 || (isFailing && runsElsewhere)) return [];
     const cause = `${left.join(" and ")}, from an earlier allocation; unlike a rule, --accept-downtime gives up only this node's data`;

@@ -1,7 +1,9 @@
-// A sticky disk keeps its node only if a task may have written to it.
+// A sticky disk or a volume keeps its node only if a task may have written to it.
+
 import { expect, it } from "vitest";
 import { LAUNCH_HOOK, TERMINATE_HOOK, WHOLE_CLUSTER } from "../helpers/launches.ts";
 import { Runbooks } from "../helpers/runbooks.ts";
+import { SHIPPED, WholeCluster } from "../helpers/whole-cluster.ts";
 
 const DB = { id: "db", disk: { sticky: true } };
 
@@ -54,4 +56,42 @@ it.each([
   await clock.advance(600);
 
   expect(world.witness.letGoAt.has(bad) ? "replaced" : "kept").toBe(expected);
+});
+
+const WRITES = { dockerVolumes: ["/srv/notes:/notes"] };
+const REFUSED = { ...WRITES, fault: "driver" };
+
+it.each([
+  { story: "has run", versions: [WRITES, {}], is: "kept" },
+  { story: "was refused, and is corrected", versions: [REFUSED, {}], is: "replaced" },
+  { story: "is still refused", versions: [REFUSED], is: "replaced" },
+  {
+    story: "has run before a purge, and is refused now",
+    versions: [WRITES, "purge", REFUSED],
+    is: "kept",
+  },
+  {
+    story: "has waited for a secret, and run before a purge",
+    versions: [WRITES, "secret", "purge"],
+    is: "kept",
+  },
+])("the node of a task with a host path that $story is $is", async ({ versions, is }) => {
+  const world = await WholeCluster.deployed(SHIPPED.init());
+  const { nomad, clock, aws } = world;
+  const [id] = world.serving();
+  if (versions.includes("secret")) nomad.setJobFault("notes", { how: "template" });
+  for (const version of versions) {
+    if (version === "purge") {
+      nomad.stopJob("notes");
+      await clock.advance(30);
+      for (const each of [...nomad.state.ofJob("default/notes")]) nomad.state.remove(each);
+    } else if (version === "secret") nomad.setJobFault("notes", undefined);
+    else nomad.registerJob({ id: "notes", ...version });
+    await clock.advance(200);
+  }
+
+  world.ask("Replace Nodes", { nodes: [id] });
+  await clock.advance(600);
+
+  expect(aws.ec2.get(id).state === "running" ? "kept" : "replaced").toBe(is);
 });

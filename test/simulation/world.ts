@@ -214,9 +214,9 @@ export class World extends Launches {
     nomad.onChange((change) => {
       if (change.kind === "node" && change.node.eligible) this.#wasEligible.add(change.node.id);
     });
-    this.cluster.nomad.onAllocationChange(({ job, nodeId }) => {
+    this.cluster.nomad.onAllocationChange(({ job, nodeId, starts }) => {
       const writes = job.type === "service" && (job.hostVolume || job.dockerVolumes.length > 0);
-      const id = writes && this.instanceOf(nodeId);
+      const id = writes && starts > 0 && this.instanceOf(nodeId);
       if (id) this.dataOn.set(id, (this.dataOn.get(id) ?? new Set()).add(job));
     });
     this.sweeping = startSweeping(this);

@@ -6,8 +6,8 @@ import { PortError } from "../../engine/ports/index.ts";
 import { IndexedCache } from "../cache.ts";
 import type { ApiHttp } from "../http/api.ts";
 import { ResponseTooLargeError } from "../http/transport.ts";
-import { findEmptyDisks, Start, withEmptyDisk } from "./empty-disks.ts";
 import { lateAfter, listAll, readEach } from "./lists.ts";
+import { asNeverStarted, findNeverStarted, mayHaveStarted, Start } from "./never-started.ts";
 import { Group, groupOf, JobBody } from "./task-groups.ts";
 
 type Task = z.infer<typeof Group>["Tasks"][number];
@@ -196,8 +196,8 @@ export function createAllocations(
           isFinishedRun(body, Type) ? FINISHED : specificationOf(body),
         );
       });
-      const empty = await findEmptyDisks(http, id, all, bodies);
-      return all.map((each) => (empty.includes(each) ? withEmptyDisk(each) : each));
+      const unstarted = await findNeverStarted(http, id, all, bodies);
+      return all.map((each) => (unstarted.includes(each) ? asNeverStarted(each) : each));
     } catch (error) {
       if (!(error instanceof PortError && error.cause instanceof ResponseTooLargeError))
         throw error;
@@ -223,15 +223,23 @@ export function createServiceAllocations(
     const unread = new Set<string>();
     for (const body of listed) {
       const specification = specificationFor(body);
-      if (specification)
-        byNode.get(body.NodeID)?.push(allocationOf(body, body.JobType, specification));
+      const allocation = specification && allocationOf(body, body.JobType, specification);
+      if (allocation)
+        byNode
+          .get(body.NodeID)
+          ?.push(specification.unstartedAsOf ? asNeverStarted(allocation) : allocation);
       else unread.add(body.NodeID);
     }
     return { byNode, unread };
   };
 }
 
-type SpecificationLookup = (body: WithoutJob) => Specification | undefined;
+interface CachedSpecification extends Specification {
+  /** The allocation names local data, and had not started in this state. It is read again when it has changed. */
+  readonly unstartedAsOf?: Pick<WithoutJob, "ModifyTime" | "ClientStatus">;
+}
+
+type SpecificationLookup = (body: WithoutJob) => CachedSpecification | undefined;
 
 /** Reads and caches the specifications of listed allocations, as many as the time allows. */
 function createSpecifications(
@@ -239,17 +247,32 @@ function createSpecifications(
   now: () => number,
 ): (listed: readonly WithoutJob[]) => Promise<SpecificationLookup> {
   // Keyed by allocation, because a job's version numbers restart after a purge.
-  const specifications = new IndexedCache<Specification>(now);
-  const specificationFor = (body: WithoutJob): Specification | undefined =>
-    isFinishedRun(body, body.JobType) ? FINISHED : specifications.get(body.ID, body.JobVersion);
+  const specifications = new IndexedCache<CachedSpecification>(now);
+
+  function specificationFor(body: WithoutJob): CachedSpecification | undefined {
+    if (isFinishedRun(body, body.JobType)) return FINISHED;
+    const cached = specifications.get(body.ID, body.JobVersion);
+    const { ModifyTime, ClientStatus } = cached?.unstartedAsOf ?? body;
+    return ModifyTime === body.ModifyTime && ClientStatus === body.ClientStatus
+      ? cached
+      : undefined;
+  }
 
   async function readSpecification(sameVersion: readonly WithoutJob[]): Promise<void> {
-    const { ID, Namespace: namespace } = sameVersion[0] as WithoutJob;
+    const { ID, Namespace: namespace, ModifyTime, ClientStatus } = sameVersion[0] as WithoutJob;
     const path = `/v1/allocation/${ID}`;
     const found = await http.read({ method: "GET", path, query: { namespace } }, WithJob);
     if (!found) return;
     const specification = specificationOf(found.value);
-    for (const each of sameVersion) specifications.set(each.ID, each.JobVersion, specification);
+    // The client has yet to report on an allocation that was just placed. That report is a change.
+    const isUnreported = ClientStatus === "pending" && !found.value.TaskStates;
+    const isUnstarted =
+      specification.outline.localData.length > 0 &&
+      (isUnreported || !mayHaveStarted(ClientStatus, found.value));
+    const cached = isUnstarted
+      ? { ...specification, unstartedAsOf: { ModifyTime, ClientStatus } }
+      : specification;
+    for (const each of sameVersion) specifications.set(each.ID, each.JobVersion, cached);
   }
 
   return async (listed) => {

@@ -90,10 +90,6 @@ export interface Allocation extends Judged {
   readonly nextId: string | undefined;
   /** The task group in the allocation's own version of the job. For a finished batch run it lists no local data. */
   readonly outline: TaskGroup;
-  /**
-   * The task group has never started on the node, so its sticky disk holds no data, and `outline.localData` omits that disk.
-   */
-  readonly hasEmptyDisk?: true;
   /** When Nomad's servers last modified the allocation. */
   readonly changedAt: Date;
   /** The raft index of that change. */

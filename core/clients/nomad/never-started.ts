@@ -1,6 +1,5 @@
 import * as z from "zod";
 import type { Allocation } from "../../cluster/ports/cluster.ts";
-import { STICKY_DISK } from "../../cluster/ports/workloads.ts";
 import { isSameGroup } from "../../cluster/services.ts";
 import type { NomadNodeId } from "../../contracts/ids.ts";
 import type { ApiHttp } from "../http/api.ts";
@@ -19,12 +18,11 @@ type Start = z.infer<typeof Start>;
 const Placed = z.object({ NodeID: z.string() });
 
 /**
- * The allocations whose sticky disk is empty, because their task group has never started on the node. A replacement on the
- * same node inherits its predecessor's disk. So if Nomad has garbage-collected the predecessor, the disk may have data, and
- * does not count as empty.
+ * The allocations that name local data, but whose task group has never started with it on the node. A replacement on the same
+ * node finds its predecessor's data. So an allocation is left out if Nomad has garbage-collected its predecessor.
  * @param all the node's allocations, including terminal allocations.
  */
-export async function findEmptyDisks(
+export async function findNeverStarted(
   http: ApiHttp,
   nodeId: NomadNodeId,
   all: readonly Allocation[],
@@ -40,27 +38,31 @@ export async function findEmptyDisks(
     return found !== undefined && found.value.NodeID !== nodeId;
   }
 
-  const sticky = all.filter(({ outline }) => outline.disk === "sticky");
-  const groups = Map.groupBy(sticky, (each) => sticky.find((first) => isSameGroup(first, each)));
-  const empty = [...groups].map(async ([first, stickyOfGroup]) => {
-    const ofGroup = all.filter((each) => first && isSameGroup(first, each));
-    if (ofGroup.some((each) => mayHaveStarted(each, startOf.get(each.id)))) return [];
-    return (await Promise.all(ofGroup.map(hasNoUnlistedPredecessorHere))).every(Boolean)
-      ? stickyOfGroup
+  const writers = all.filter(({ outline }) => outline.localData.length > 0);
+  const groups = Map.groupBy(writers, (each) => writers.find((first) => isSameGroup(first, each)));
+  const found = [...groups].map(async ([first, ofGroup]) => {
+    // A sticky disk also inherits the files of a job version that had none.
+    const isSticky = ofGroup.some(({ outline }) => outline.disk === "sticky");
+    const sources = isSticky ? all.filter((each) => first && isSameGroup(first, each)) : ofGroup;
+    if (sources.some(({ id, clientStatus }) => mayHaveStarted(clientStatus, startOf.get(id))))
+      return [];
+    return (await Promise.all(sources.map(hasNoUnlistedPredecessorHere))).every(Boolean)
+      ? ofGroup
       : [];
   });
-  return (await Promise.all(empty)).flat();
+  return (await Promise.all(found)).flat();
 }
 
 /** If an allocation is lost or has no task states, its client may not have reported a start. */
-function mayHaveStarted({ clientStatus }: Allocation, start: Start | undefined): boolean {
+export function mayHaveStarted(
+  status: Allocation["clientStatus"],
+  start: Start | undefined,
+): boolean {
   const tasks = Object.values(start?.TaskStates ?? {});
-  if (tasks.length === 0 || !["pending", "failed", "complete"].includes(clientStatus)) return true;
+  if (tasks.length === 0 || !["pending", "failed", "complete"].includes(status)) return true;
   return tasks.some(({ StartedAt }) => StartedAt && !StartedAt.startsWith("0001-"));
 }
 
-export function withEmptyDisk(allocation: Allocation): Allocation {
-  const { outline } = allocation;
-  const localData = outline.localData.filter((each) => each !== STICKY_DISK);
-  return { ...allocation, hasEmptyDisk: true, outline: { ...outline, disk: "plain", localData } };
+export function asNeverStarted(allocation: Allocation): Allocation {
+  return { ...allocation, outline: { ...allocation.outline, hasNeverStarted: true } };
 }
