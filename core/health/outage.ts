@@ -5,8 +5,8 @@ import { agentNames, locationIn, readRoster } from "../cluster/read-roster.ts";
 import type { Roster } from "../cluster/roster.ts";
 import type { Subject } from "../cluster/subject.ts";
 import { poolOf } from "../cluster/subject.ts";
-import { nodesOf } from "../contracts/config/groups.ts";
-import type { InstanceId, NodeId } from "../contracts/ids.ts";
+import { nodesOf, policiesOf } from "../contracts/config/groups.ts";
+import { type InstanceId, isHybrid, type NodeId } from "../contracts/ids.ts";
 import { isInService, isLaunching } from "../contracts/lifecycle.ts";
 import { hasFailedToJoin } from "../contracts/stored/node-item.ts";
 import { ifUnreadable } from "../engine/stored.ts";
@@ -28,7 +28,7 @@ export interface Outage {
   };
 }
 
-/** Finds an outage: there is no quorum, or too much of the pool is unhealthy. */
+/** Finds an outage: there is no quorum, or too much of the pool or of the cluster is unhealthy. */
 export async function outage(subject: Subject): Promise<Outage | undefined> {
   const [ofServers, ofPool] = await Promise.all([serverOutage(subject), poolOutage(subject)]);
   return ofServers ?? ofPool;
@@ -56,38 +56,116 @@ export async function serverOutage({ ports }: Subject): Promise<Outage | undefin
 
 // Like Karpenter's node repair: when many nodes are unhealthy at once, the nodes are not the cause.
 async function poolOutage(subject: Subject): Promise<Outage | undefined> {
-  const pool = poolOf(subject);
-  const { name: where, roster } = locationIn(await readRoster(subject, pool, true), pool, subject);
-  const signsOf = await readSigns(subject, roster);
-  // Instances that are launching, terminating or gone are no evidence of an outage.
-  const unhealthy = roster.nodes.filter(
-    (node) =>
-      !roster.isInTransition(node) &&
-      conditionsOf(signsOf(node)).some((each) => each.countsForBreaker),
-  );
-  const all = unhealthy.length + roster.absent;
+  const census = await takeCensus(subject, poolOf(subject));
+  const { where, roster, unhealthy, healthy } = census;
+  const all = countUnhealthy(census);
   const limit = nodesOf(subject.policies.heal.breaker.unhealthy, roster.size);
-  const unjoined = all > limit ? await findUnjoined(subject, roster, unhealthy) : [];
+  // A pool without a healthy node has nothing to compare with, and the host of a kept volume is too costly to be wrong about.
+  const asksCluster =
+    all > 0 &&
+    !isHybrid(subject.nodeId) &&
+    (healthy.length === 0 || Boolean(subject.policies.disruption.keptMounts));
+  const unjoined = all > limit || asksCluster ? await findUnjoined(subject, roster, unhealthy) : [];
   const count = all - unjoined.length;
-  const others = roster.nodes.filter((node) => !unhealthy.includes(node));
   // If no node works and new nodes don't join, a replacement would only stop the last running tasks.
-  const isCutOff = count > 0 && unjoined.length > 0 && others.every(roster.isInTransition);
-  if (count <= limit && !isCutOff) return undefined;
-  const healthy = others.map(roster.instanceOf);
-  const members = roster.groups.flatMap((group) => group.members);
-  const failed = members.filter(
-    (each) => isInService(each) && ![...healthy, ...unjoined].includes(each.instanceId),
+  const isCutOff = count > 0 && unjoined.length > 0 && healthy.length === 0 && all > limit;
+  if (count <= limit && !isCutOff)
+    return asksCluster && count > 0 ? clusterOutage(subject, unjoined) : undefined;
+  const detail = `${count > limit ? count : all} of ${roster.size} nodes; the limit is ${limit}`;
+  return inferOutage(subject, [census], unjoined, { where, detail });
+}
+
+/**
+ * The same count over all pools in AWS. In a long outage, the trials of other groups exchange their unhealthy nodes for instances
+ * that can't join. So those count too, and if no node works at all, so do the instances that are still launching.
+ */
+async function clusterOutage(
+  subject: Subject,
+  unjoined: readonly NodeId[],
+): Promise<Outage | undefined> {
+  const pools = await takeClusterCensus(subject);
+  const sum = (numbers: readonly number[]): number => numbers.reduce((a, b) => a + b, 0);
+  const size = sum(
+    pools.flatMap(({ roster }) => roster.groups.map((each) => each.desiredCapacity)),
   );
+  const count = pools.some(({ healthy }) => healthy.length > 0)
+    ? sum(pools.map(countUnhealthy))
+    : size;
+  const limit = nodesOf(subject.policies.heal.breaker.unhealthy, size);
+  if (count <= limit) return undefined;
+  const detail = `${count} of ${size} nodes; the limit is ${limit}`;
+  return inferOutage(subject, pools, unjoined, { where: "the cluster", detail });
+}
+
+function inferOutage(
+  subject: Subject,
+  pools: readonly Census[],
+  unjoined: readonly NodeId[],
+  { where, detail }: { readonly where: string; readonly detail: string },
+): Outage {
+  const groups = pools.flatMap(({ roster }) => roster.groups);
+  const others = new Set([...pools.flatMap(({ healthy }) => healthy), ...unjoined]);
+  const failed = groups
+    .flatMap(({ members }) => members)
+    .filter((each) => isInService(each) && !others.has(each.instanceId));
   const [zone, ...otherZones] = new Set(failed.map((each) => each.zone));
-  const probe = roster.groups
+  const probe = groups
     .find(({ name }) => name === subject.group)
     ?.members.find((each) => isLaunching(each) || unjoined.includes(each.instanceId));
   return {
     why: `too many nodes of ${where} are unhealthy at once: the network or the servers are the likely cause`,
-    detail: `${count > limit ? count : all} of ${roster.size} nodes; the limit is ${limit}`,
+    detail,
     isOutage: true,
     inferred: { zone: otherZones.length === 0 ? zone : undefined, probe: probe?.instanceId },
   };
+}
+
+/** Whether an instance that was launched in the subject's zone after `since` is healthy, which shows that the network works there. */
+export async function hasNewNodeInZone(subject: Subject, since: Date): Promise<boolean> {
+  const pools = await takeClusterCensus(subject);
+  const healthy = new Set(pools.flatMap((each) => each.healthy));
+  const members = pools.flatMap(({ roster }) => roster.groups).flatMap((group) => group.members);
+  const { zone } = members.find(({ instanceId }) => instanceId === subject.nodeId) ?? {};
+  const instances = members
+    .filter((each) => each.zone === zone && healthy.has(each.instanceId))
+    .map(({ instanceId }) => subject.ports.compute.instance(instanceId));
+  return (await Promise.all(instances)).some((each) => (each?.launchedAt ?? since) > since);
+}
+
+/** The health of a pool's part at the subject's location. Instances that are launching, terminating or gone are no evidence. */
+interface Census {
+  readonly where: string;
+  readonly roster: Roster;
+  readonly unhealthy: readonly PooledNode[];
+  /** For each healthy node, its instance if that is known. */
+  readonly healthy: readonly (InstanceId | undefined)[];
+}
+
+async function takeCensus(subject: Subject, pool: string): Promise<Census> {
+  const { name: where, roster } = locationIn(await readRoster(subject, pool, true), pool, subject);
+  const signsOf = await readSigns(subject, roster);
+  const { unhealthy = [], healthy = [] } = Object.groupBy(
+    roster.nodes.filter((node) => !roster.isInTransition(node)),
+    (node) =>
+      conditionsOf(signsOf(node)).some((each) => each.countsForBreaker) ? "unhealthy" : "healthy",
+  );
+  return { where, roster, unhealthy, healthy: healthy.map(roster.instanceOf) };
+}
+
+/** Each pool is judged by the policies of one of its groups. Sites are left out: a cut link says nothing about AWS. */
+function takeClusterCensus({ nodeId, instanceId, config, ports, now }: Subject): Promise<Census[]> {
+  const inAws = config.groups.filter(({ site }) => !site);
+  const groupOfPool = new Map(inAws.map(({ name, join }) => [join.nodePool, name]));
+  const common = { nodeId, instanceId, node: undefined, config, ports, now };
+  return Promise.all(
+    [...groupOfPool].map(([pool, group]) =>
+      takeCensus({ ...common, group, policies: policiesOf(config, group) }, pool),
+    ),
+  );
+}
+
+function countUnhealthy({ unhealthy, roster }: Census): number {
+  return unhealthy.length + roster.absent;
 }
 
 /** Each node's signs, from the lists of Nomad, Consul and EC2. If Consul does not respond, the other two are enough. */

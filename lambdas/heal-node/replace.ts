@@ -26,7 +26,7 @@ import {
   unconfirmCondition,
 } from "./state.ts";
 import { describeProbe } from "./tasks.ts";
-import { obstacleToReplacement } from "./trial.ts";
+import { OUTAGE, obstacleToReplacement } from "./trial.ts";
 
 /** The shortest time between the first sign of a problem and its confirmation. */
 const SECOND_DIAGNOSIS_SECONDS = 30;
@@ -143,9 +143,10 @@ export async function releaseSlotWhileBlocked(pass: HealPass): Promise<StepResul
 }
 
 /** Waits until the obstacle is gone. */
-export function waitForObstacle(pass: HealPass, { why, detail, isOutage }: Obstacle): StepResult {
+export function waitForObstacle(pass: HealPass, obstacle: Obstacle): StepResult {
+  const { why, detail, isOutage, code = isOutage && OUTAGE } = obstacle;
   if (isOutage) pass.ports.metrics.count(METRICS.healBreakerOpen);
-  return again(OBSTACLE_PAUSE_SECONDS, why, detail);
+  return { ...again(OBSTACLE_PAUSE_SECONDS, why, detail), ...(code && { code }) };
 }
 
 /** Releases the slot in the disruption budget, unless drain-client has taken it over with the node. */

@@ -5,7 +5,7 @@ import type { Stake } from "../../core/data/stake.ts";
 import type { Obstacle } from "../../core/disruption/obstacles.ts";
 import { obstacleInGroup } from "../../core/disruption/obstacles.ts";
 import type { Outage } from "../../core/health/outage.ts";
-import { outage } from "../../core/health/outage.ts";
+import { hasNewNodeInZone, outage } from "../../core/health/outage.ts";
 import { readDataAtRisk } from "../../core/nodes/node.ts";
 import type { HealPass } from "./state.ts";
 import { noteLetThrough } from "./state.ts";
@@ -24,6 +24,7 @@ export async function obstacleToRestart(pass: HealPass): Promise<Obstacle | unde
 /** What blocks the node's replacement. If the breaker lets the node through, that is noted in the record for drain-client. */
 export async function obstacleToReplacement(pass: HealPass): Promise<Obstacle | undefined> {
   const obstacle = await outage(pass);
+  if (pass.policies.disruption.keptMounts) return obstacleForKeptHost(pass, obstacle);
   if (!obstacle?.inferred) return obstacle ?? obstacleInGroup(pass);
   const dataAtRisk = describeDataAtRisk(await readDataAtRisk(pass));
   const isBreakerOpen = !(await isBreakerClosed(pass));
@@ -32,18 +33,59 @@ export async function obstacleToReplacement(pass: HealPass): Promise<Obstacle | 
   const joinWaitReason = joiningInstance
     ? `the circuit breaker is open: replacement is paused until the new instance ${joiningInstance} joins`
     : undefined;
-  const refuse = (why: string): Obstacle => ({ ...obstacle, detail: `${obstacle.detail}; ${why}` });
   // A node that is blocked for its own reasons leaves the trial to the other nodes.
   const blockReason = dataAtRisk ?? (await obstacleInGroup(pass))?.why ?? joinWaitReason;
-  if (blockReason) return refuse(blockReason);
+  if (blockReason) return withDetail(obstacle, blockReason);
   const refusal = await askForTrial(pass, obstacle);
   if (refusal) return refusal;
   if (isBreakerOpen && (await isBelowDesiredCapacity(pass)))
-    return refuse(
+    return withDetail(
+      obstacle,
       "the circuit breaker is open: replacement is paused until the group's next new instance joins",
     );
   noteLetThrough(pass);
   return undefined;
+}
+
+/** The codes of the waits during an outage, and after it. */
+export const OUTAGE = "outage";
+const RECONNECTING = "reconnecting";
+/** After an outage, the clients reconnect one by one within this time. */
+const RECONNECT_SECONDS = 120;
+
+/**
+ * The host of a kept volume is never replaced as a trial: if it is only cut off, its job still serves, and a replacement could not
+ * join. It takes evidence against the host itself, from EC2 or from a new node beside it.
+ */
+async function obstacleForKeptHost(
+  pass: HealPass,
+  found: Outage | undefined,
+): Promise<Obstacle | undefined> {
+  if (found && !found.inferred) return found;
+  const { system, instance, attachedEbs } = pass.signs ?? {};
+  const isImpaired = [system, instance, attachedEbs].includes("impaired");
+  if (found) {
+    const since = pass.healing.condition?.since ?? pass.now;
+    const why =
+      isImpaired || (await hasNewNodeInZone(pass, since))
+        ? describeDataAtRisk(await readDataAtRisk(pass))
+        : "the host of a kept volume stays until EC2 reports it impaired, or a new node joins in its zone";
+    if (why) return withDetail(found, why);
+  }
+  const { code } = pass.record.waiting ?? {};
+  const mayReconnect =
+    code === OUTAGE || (code === RECONNECTING && pass.secondsWaitedFor(code) < RECONNECT_SECONDS);
+  if (mayReconnect && !isImpaired)
+    return {
+      why: "other nodes reach the servers again, so this one may reconnect, too",
+      code: RECONNECTING,
+    };
+  if (found) noteLetThrough(pass);
+  return obstacleInGroup(pass);
+}
+
+function withDetail(obstacle: Outage, detail: string): Obstacle {
+  return { ...obstacle, detail: `${obstacle.detail}; ${detail}` };
 }
 
 function describeDataAtRisk(stake: Stake): string | undefined {
@@ -82,10 +124,5 @@ async function askForTrial(pass: HealPass, obstacle: Outage): Promise<Obstacle |
     since,
     obstacle.inferred?.zone,
   );
-  return (
-    dueAt && {
-      ...obstacle,
-      detail: `${obstacle.detail}; the breaker lets one node through at ${formatTime(dueAt)}`,
-    }
-  );
+  return dueAt && withDetail(obstacle, `the breaker lets one node through at ${formatTime(dueAt)}`);
 }
