@@ -2,6 +2,7 @@ import { isDownOrDisconnected } from "../../core/cluster/identity.ts";
 import type { Allocation, DrainStrategy, NomadNode } from "../../core/cluster/ports/cluster.ts";
 import { isRunning, isStoppedLast } from "../../core/cluster/services.ts";
 import { METRICS } from "../../core/contracts/names.ts";
+import { isProbeJob } from "../../core/contracts/probe.ts";
 import { listed } from "../../core/contracts/util/text.ts";
 import {
   addSeconds,
@@ -116,7 +117,7 @@ async function checkAllocations(
   const mayEnd = remaining.length === 0 && pass.openHooks.length > 0;
   if (!isUnreachable && pass.node?.drain && isDrained && !mayEnd) {
     // Nomad stops the system jobs only when the drain ends.
-    const isHeldUp = allocations.some((each) => isHung(pass, each) && !isStoppedLast(each));
+    const isHeldUp = allocations.some((each) => !stoppable.includes(each) && !isStoppedLast(each));
     const isDroversDrain = pass.record.progress.drain?.by === "drover";
     if (isHeldUp && isDroversDrain && pass.node.drain.deadlineNanoseconds >= 0) {
       await forceDrain(pass, pass.node, "only hung tasks are left: ended the drain");
@@ -304,5 +305,10 @@ export function isHung({ node, policy, now }: Pass, allocation: Allocation): boo
 export function skipHung(pass: Pass, allocations: readonly Allocation[]): Allocation[] {
   const hung = allocations.filter((each) => isHung(pass, each));
   for (const each of hung) noteHarm(pass, "stop-hung", each);
-  return allocations.filter((each) => !hung.includes(each));
+  return allocations.filter((each) => !hung.includes(each) && !isHungProbe(each));
+}
+
+/** Nomad can't stop a probe whose start hangs. No task of it runs, and nothing replaces it. */
+function isHungProbe({ jobId, clientStatus, desiredStatus }: Allocation): boolean {
+  return isProbeJob(jobId) && clientStatus === "pending" && desiredStatus !== "run";
 }
