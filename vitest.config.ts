@@ -39,6 +39,7 @@ const OUTSIDE_GATE = [
   "test/run-runbook/{patching,roll}.test.ts",
   "test/scenarios/{breakers-try-again,full-disk-beside-a-database,node-or-job,system-job-updates}.test.ts",
   "test/scenarios/{breaker-probe,budget,image-is-corrected,join-after-a-sealed-vault,kept-volumes}.test.ts",
+  "test/scenarios/{database-host-in-a-network-cut,roll-has-a-way-back}.test.ts",
   "test/simulation/{convergence,deployments,rotations,season}.test.ts",
 ];
 

@@ -1,6 +1,7 @@
 import { readScalingGroup } from "../core/clients/aws/auto-scaling.ts";
 import { nodesOf } from "../core/contracts/config/groups.ts";
 import { isInService, isTerminating, lifecycleOf } from "../core/contracts/lifecycle.ts";
+import { isFallback } from "../core/contracts/stored/node-item.ts";
 import { conditionNamed } from "../core/health/conditions.ts";
 import { type NodeStatus, statusOf } from "../core/nodes/status.ts";
 import { type ComparedNode, compareNodes, consulText, hasActiveOperation } from "./nodes.ts";
@@ -105,7 +106,8 @@ export function poolsOf({ config, sources }: Cluster, nodes: readonly DescribedN
     );
     const inService = poolNodes.filter(({ instance }) => instance && isInService(instance));
     const unavailable = inService.filter(
-      ({ view, record }) => view.state !== serving || (record && statusOf(record).holdsSlot),
+      ({ view, record }) =>
+        !isFallback(record) && (view.state !== serving || (record && statusOf(record).holdsSlot)),
     );
     const leaving = poolNodes.filter(({ instance }) => instance && isTerminating(instance));
     // A terminating node and its launching replacement count as one unavailable node.

@@ -1,4 +1,8 @@
-import { type NodeItem, VOLUNTARY_REASONS } from "../core/contracts/stored/node-item.ts";
+import {
+  isFallback,
+  type NodeItem,
+  VOLUNTARY_REASONS,
+} from "../core/contracts/stored/node-item.ts";
 import type { WorkItem } from "../core/contracts/stored/table.ts";
 import { formatTime, secondsBetween } from "../core/contracts/util/time.ts";
 import { statusOf } from "../core/nodes/status.ts";
@@ -19,7 +23,7 @@ export function statusRow(record: NodeItem, now: Date): StatusRow {
   const left = secondsBetween(now, deadlineAt);
   const due = left >= 0 ? `in ${formatDuration(left)}` : `${formatDuration(-left)} ago`;
   // drain-server has no deadline: it never releases a server just because time has passed.
-  const deadline = flow === "drain-server" ? "none" : due;
+  const deadline = flow === "drain-server" || isFallback(record) ? "none" : due;
   return {
     node: nodeId,
     group,

@@ -99,7 +99,9 @@ export function formatPlan({ verdict, head, rows, repairs }: DryRunPlan): string
   const table = rows.length > 0 && formatMoves({ head, rows });
   const unblock =
     repairs.length > 0 && `To unblock:\n${formatColumns(repairs.map((each) => ["", ...each]))}`;
-  return [`dry run: ${verdict}`, table, unblock].filter(Boolean).join("\n\n");
+  return [`dry run: ${verdict.replaceAll("; ", "\n")}`, table, unblock]
+    .filter(Boolean)
+    .join("\n\n");
 }
 
 function formatMoves({ head, rows }: Pick<DryRunPlan, "head" | "rows">): string {

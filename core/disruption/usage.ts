@@ -7,6 +7,7 @@ import type { Subject } from "../cluster/subject.ts";
 import { nodesOf, type Share } from "../contracts/config/groups.ts";
 import type { Request } from "../contracts/events/messages.ts";
 import type { NomadNodeId } from "../contracts/ids.ts";
+import { isFallback } from "../contracts/stored/node-item.ts";
 import { PortError } from "../engine/ports/index.ts";
 import { ifUnreadable } from "../engine/stored.ts";
 import { countUnavailable, isDrainedOrHoldsSlot, isNodeOf } from "./budget.ts";
@@ -71,16 +72,19 @@ export async function readUsage(
   const known = { allocations: new Map() };
   // A node that the roll has drained and terminated counts until its replacement is in service, not until its clean-up ends.
   const ended = new Set(emptied.filter((id) => !roster.serving.has(id)));
+  const fallbacks = await findFallbacks(subject, whole);
+  const isActive = ({ nodeId }: SlotHolder): boolean =>
+    !fallbacks.some((each) => each.nodeId === nodeId);
   return {
     whyFull(holders) {
       const { held = [], gone = [] } = Object.groupBy(
-        holders.filter(({ nodeId }) => location.has(nodeId)),
+        holders.filter(isActive).filter(({ nodeId }) => location.has(nodeId)),
         ({ nodeId }) => (ended.has(nodeId) ? "gone" : "held"),
       );
       const whyFullIn = (where: string, part: Roster, share: Share): Obstacle | undefined => {
         // Auto Scaling spreads a surge over the zones.
         const surgeShare = Math.ceil((surge * part.size) / Math.max(1, location.roster.size));
-        const serving = without(gone, ignoringRollCordons(cordoned, part));
+        const serving = without([...gone, ...fallbacks], ignoringRollCordons(cordoned, part));
         const unavailable = countUnavailable(serving, held, self, surgeShare);
         return whyFull(where, unavailable, part.size, share);
       };
@@ -92,7 +96,7 @@ export async function readUsage(
     async neighbours(held) {
       const [leaving, draining] = await Promise.all([
         findLeaving(subject, nomadNodeId, roster, held),
-        findDraining(subject, roster, held),
+        findDraining(subject, roster, held.filter(isActive)),
       ]);
       return { leaving, draining, poolSize: roster.size, isRolling: cordoned.length > 0, known };
     },
@@ -121,6 +125,20 @@ async function findDraining(
 
 /** Each cordoned node costs a request. */
 const MAX_CORDONED_READS = 50;
+
+/** The drained nodes that rolls keep during their trials. They use no budget, since their replacements are in service. */
+async function findFallbacks(
+  { ports }: Subject,
+  { nodes, isInTransition, instanceOf }: Roster,
+): Promise<SlotHolder[]> {
+  const drained = nodes.filter((node) => node.drained && !isInTransition(node));
+  const found = drained.slice(0, MAX_CORDONED_READS).map(async (node) => {
+    const nodeId = instanceOf(node);
+    const record = nodeId && (await ports.nodes.get(nodeId).catch(ifUnreadable(undefined)));
+    return nodeId && isFallback(record) ? [{ nodeId, nomadNodeId: node.id }] : [];
+  });
+  return (await Promise.all(found)).flat();
+}
 
 /** The other nodes of a pool whose allocations are about to be moved or stopped. */
 export async function findLeaving(

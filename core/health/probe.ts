@@ -1,4 +1,6 @@
+import type { NomadNode } from "../cluster/ports/cluster.ts";
 import type { TaskOutcome } from "../cluster/ports/tasks.ts";
+import type { Policies } from "../contracts/config/groups.ts";
 import type { NomadNodeId } from "../contracts/ids.ts";
 import { secondsBetween } from "../contracts/util/time.ts";
 import { failsToStart, familyOf, isSameTaskGroup, works } from "./outcomes.ts";
@@ -8,6 +10,14 @@ import { MAX_JOBS } from "./symptoms.ts";
 
 /** For how long a probe's result also covers further symptoms of the same jobs. */
 export const PROBE_VALID_SECONDS = 900;
+
+/** Drover skips a probe that Nomad has not placed within this time. */
+export const UNPLACED_SECONDS = 120;
+
+/** Whether the node has a probe, and its group's policy lets Drover run it. */
+export function mayProbe({ heal }: Policies, { hasProbe }: NomadNode): boolean {
+  return heal.enabled && Boolean(hasProbe ?? heal.probeJob);
+}
 
 /** A node's latest probe, and the jobs that had symptoms then. */
 interface LastProbe {

@@ -107,6 +107,8 @@ interface HealthStatus {
   readonly failingChecks: readonly { readonly id: string; readonly since: Date }[];
   /** The latest probe, if it has passed or could not run: when it began, and for which jobs. */
   readonly lastProbe: { readonly at: Date; readonly jobs: readonly string[] } | undefined;
+  /** Healing waits for the result of a probe. */
+  readonly isProbing: boolean;
   /** Healing has begun only because tasks fail, and has found no fault in the node. */
   readonly isOnlySuspected: boolean;
   /** Healing has cordoned the node, whoever owns the cordon now. */
@@ -211,6 +213,7 @@ function healthStatusOf(record: NodeItem): HealthStatus {
       : undefined,
     failingChecks: heal.failingChecks ?? [],
     lastProbe: probe?.result === "passed" || probe?.result === "unavailable" ? probe : undefined,
+    isProbing: activityOf(record) === "healing" && probe !== undefined && !probe.result,
     isOnlySuspected: isForTasks && !condition && !tasks,
     wasCordonedByHealing: heal.cordon !== undefined,
     needsPersonSince:

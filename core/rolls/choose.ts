@@ -3,16 +3,21 @@ import type { NodeId } from "../contracts/ids.ts";
 import { PRODUCTS } from "../contracts/stored/snapshots.ts";
 import { PortError } from "../engine/ports/index.ts";
 import { idsOf } from "./follow.ts";
+import { forecastOf } from "./forecast.ts";
 import { groupOf, instanceIdsOf } from "./group.ts";
 import { healthOf } from "./replacements.ts";
 import { orError, type Roll } from "./roll.ts";
-import { inProgress } from "./window.ts";
+import { inProgress, keepsFallback } from "./window.ts";
+
+/** How many nodes are searched for services, one after the other. */
+const MAX_SAMPLED = 10;
 
 /**
  * Chooses a roll's next nodes among those that were tried least often, in this order:
  * 1. Unhealthy nodes, since they use up the disruption budget while they stay.
  * 2. Nodes that a failed roll has left, before services move onto them.
- * 3. Nodes from the zone with the most nodes left. Those that share the fewest services with the nodes in progress go first,
+ * 3. For the trial, a node with services, since an empty one would put the new node to no test.
+ * 4. Nodes from the zone with the most nodes left. Those that share the fewest services with the nodes in progress go first,
  *   since a shared service makes one drain wait for the other.
  */
 export function choose(roll: Roll, left: readonly GroupMember[], count: number): GroupMember[] {
@@ -29,6 +34,14 @@ export function choose(roll: Roll, left: readonly GroupMember[], count: number):
   const chosen = [...unwell, ...first].slice(0, count);
   const others = well.filter((each) => !first.includes(each));
   const zones = [...Map.groupBy(others, ({ zone }) => zone).values()];
+  if (keepsFallback(roll) && count === 1 && chosen.length === 0) {
+    const sample = zones
+      .toSorted((a, b) => b.length - a.length)
+      .flat()
+      .slice(0, MAX_SAMPLED);
+    const busy = sample.find(({ instanceId }) => forecastOf(roll, instanceId) !== "idle");
+    if (busy) return [busy];
+  }
   const open = idsOf(inProgress(roll));
   const mayShareServices =
     leastTried.length > count && open.length + count > 1 && !roll.asked.dryRun;

@@ -224,7 +224,7 @@ function surplusNeedsCordon(node: RunNode, { surge }: Roll): boolean {
  * Whether a batch job should wait for scale-pools to add a current node. On an outdated node, the job would delay that node's
  * drain for its whole run.
  */
-function awaitsGrowth({ isBatch, createdAt }: BlockedEvaluation, roll: Roll): boolean {
+export function awaitsGrowth({ isBatch, createdAt }: BlockedEvaluation, roll: Roll): boolean {
   if (!isBatch || !hasCapacity(roll) || secondsBetween(createdAt, roll.now) >= GROWTH_SECONDS)
     return false;
   const { members = [], maxSize = 0 } = roll.read("size") ?? {};
@@ -251,7 +251,7 @@ function findLeaving(roll: Roll): NodeId | undefined {
  * The records of other operations in progress on the pool's nodes. The roll's own drains are left out, since only they have
  * checked capacity with the cordon in place.
  */
-function otherOperations(roll: Roll): NodeRecord[] {
+export function otherOperations(roll: Roll): NodeRecord[] {
   const members = roll.read("pool").filter((each) => isInService(each) || isHeldForDrain(each));
   return roll
     .readEach("record", instanceIdsOf(members.slice(0, MAX_NODES)))

@@ -1,5 +1,6 @@
 import { jobName } from "../cluster/job-names.ts";
 import type { Runbook } from "../contracts/events/runbooks.ts";
+import { isFallback } from "../contracts/stored/node-item.ts";
 import { type RunNode, requestKey } from "../contracts/stored/run-item.ts";
 import { formatTime, secondsBetween } from "../contracts/util/time.ts";
 import { describeHarm, hasUnacceptedHarm } from "../nodes/harm.ts";
@@ -34,9 +35,15 @@ export function followed(
     const isOver = isPickedUp || secondsBetween(withdrawnAt, now) >= PICKUP_TIMEOUT_SECONDS;
     return isOver ? { ...node, isOver, hasFailed: true } : node;
   }
-  const { state: _state, phase: _phase, blockers: _blockers, ...unchanged } = node;
+  const {
+    state: _state,
+    phase: _phase,
+    blockers: _blockers,
+    isFallback: _isFallback,
+    ...unchanged
+  } = node;
   if (isPickedUp)
-    return { ...unchanged, ...stateOf(record, key, asks), ...movesOf(record, key, asks) };
+    return { ...unchanged, ...stateOf(record, key, asks), ...movesOf(node, record, key, asks) };
   if (!isPickupOverdue(run, now)) return unchanged;
   const isHandled = record && statusOf(record).activity !== "none";
   const others = isHandled ? `, since ${record.flow} is handling the node` : "";
@@ -102,7 +109,10 @@ function stateOf(record: NodeRecord, key: string, { action }: Asks): State {
       false,
     );
   }
-  if (!keptUntil) return { state: record.waiting?.why ?? "begun", phase: runPhaseOf(status) };
+  if (!keptUntil) {
+    const state = record.waiting?.why ?? "begun";
+    return { state, phase: runPhaseOf(status), ...(isFallback(record) && { isFallback: true }) };
+  }
   const until = `cordoned until ${formatTime(keptUntil)}`;
   const hasGivenUp = whyGivenUp !== undefined;
   const state = hasGivenUp ? `${until}, but tasks may still run: ${whyGivenUp}` : until;
@@ -123,11 +133,17 @@ const MAX_BLOCKERS = 10;
  * The restarts and the blockers of the requested drain. A request to release the node reports neither, since they belong to the
  * drain before it.
  */
-export function movesOf(record: NodeRecord, key: string, { action }: Asks): State {
+export function movesOf(node: RunNode, record: NodeRecord, key: string, { action }: Asks): State {
   if (action === "release" || !belongsToRequest(record, key)) return {};
   const { restarts, blockers } = statusOf(record);
+  // A fallback that has returned to service is drained a second time.
+  const earlier = (node.restarts ?? []).filter(
+    ({ job, group }) => !restarts.some((each) => each.job === job && each.group === group),
+  );
   return {
-    ...(restarts.length > 0 && { restarts: restarts.map(({ stoppedAt: _at, ...each }) => each) }),
+    ...(restarts.length > 0 && {
+      restarts: [...earlier, ...restarts.map(({ stoppedAt: _at, ...each }) => each)],
+    }),
     ...(blockers.length > 0 && {
       blockers: blockers
         .toSorted((a, b) => Number(b.isLasting ?? false) - Number(a.isLasting ?? false))

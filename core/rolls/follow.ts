@@ -89,7 +89,7 @@ export function stopIfAsked(roll: Roll): RunResult | undefined {
     nodes: nodes.map((node) => {
       const record = records[open.indexOf(node)];
       const key = requestKey({ ...run, stopped: undefined }, node);
-      return record ? { ...node, ...movesOf(record, key, asks) } : node;
+      return record ? { ...node, ...movesOf(node, record, key, asks) } : node;
     }),
   });
   return finish("stopped", `${why}${blocked && `; blocked: ${blocked}`}${effectsOf(roll.nodes)}`);

@@ -8,9 +8,10 @@ import { again, finish, secondsWaitedFor, waitFor } from "../engine/engine.ts";
 import { PortError } from "../engine/ports/index.ts";
 import { awaitNodes } from "./follow.ts";
 import { findGroup } from "./group.ts";
-import { orError, type Roll, type RunResult } from "./roll.ts";
+import { orError, type Roll, type RunResult, unlessDenied } from "./roll.ts";
 import { replacementsOf, resetJoinTimeouts } from "./slots.ts";
 import type { RunRecord } from "./view.ts";
+import { hasBegunToDrain } from "./window.ts";
 
 /* The steps that stop a roll, or make it wait. */
 
@@ -71,7 +72,11 @@ export function endOf({ record: { askedAt, continuedAt = askedAt }, asked }: Rol
 }
 
 export function stopIfLateAfterTrial(roll: Roll): RunResult | undefined {
-  return isOnTrial(roll) ? undefined : stopIfLate(roll);
+  // A stop would return the fallback to service, so a short window would replace no node. `beginWave` checks the time again.
+  const { movedAt } = roll.surge.trial ?? {};
+  const isAtFirstNode =
+    movedAt && roll.nodes.every(({ attempt }) => attempt && attempt.at <= movedAt);
+  return isOnTrial(roll) || isAtFirstNode ? undefined : stopIfLate(roll);
 }
 
 /**
@@ -82,9 +87,7 @@ export function isOnTrial(roll: Roll): boolean {
   const { patch } = roll.record;
   const isUnderWay =
     replacementsOf(roll.record).some(({ state }) => state !== "not-needed") ||
-    roll.nodes.some(
-      (node) => !isReplaced(node) && (node.phase === "moving" || node.phase === "empty"),
-    );
+    roll.nodes.some((node) => !isReplaced(node) && hasBegunToDrain(node));
   return patch?.image !== undefined && !patch.verdict && isUnderWay;
 }
 
@@ -167,10 +170,7 @@ export function awaitSystemUpdates(roll: Roll): RunResult | undefined {
  * relies on the drains' own check.
  */
 export function systemJobsOf(roll: Roll): readonly SystemJob[] {
-  const jobs = roll.isServers ? [] : orError(() => roll.read("systemJobs"));
-  if (!(jobs instanceof PortError)) return jobs;
-  if (jobs.kind === "denied") return [];
-  throw jobs;
+  return roll.isServers ? [] : (unlessDenied(() => roll.read("systemJobs")) ?? []);
 }
 
 /**

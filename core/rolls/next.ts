@@ -23,8 +23,9 @@ import {
 } from "./guards.ts";
 import { named } from "./outcome.ts";
 import { chooseImage, keepImage, revertOnly, settleImage } from "./patching.ts";
+import { awaitProbe, endProbe } from "./probe.ts";
 import { awaitNewNodes, beginNamedNodes, planReplacing } from "./replace.ts";
-import { awaitTrial, stopIfUnhealthy, trackReplacements } from "./replacements.ts";
+import { stopIfUnhealthy, trackReplacements } from "./replacements.ts";
 import { RESTORE } from "./restore.ts";
 import {
   Roll,
@@ -35,6 +36,7 @@ import {
   Unread,
 } from "./roll.ts";
 import { trackSurge } from "./surge.ts";
+import { awaitTrial, describeMissingFallback, trackTrial } from "./trial.ts";
 import type { Need, RollView, RunRecord } from "./view.ts";
 import {
   beginWave,
@@ -63,6 +65,8 @@ const ROLL: readonly RollStep[] = [
   withdrawBlocked,
   trackReplacements,
   stopIfUnhealthy,
+  trackTrial,
+  awaitProbe,
   awaitTrial,
   beginWave,
   launchAhead,
@@ -101,10 +105,10 @@ const REPLACE: readonly RollStep[] = [
 
 /** Any other request for nodes. The nodes' flow enforces the disruption budget and all other limits. */
 const NODES: readonly RollStep[] = [followNodes, stopIfAsked, awaitNodes, concludeNodes];
-const DRY_RUN: readonly RollStep[] = [followDryRuns, stopIfAsked, awaitNodes, concludeNodes];
+const DRY_RUN: readonly RollStep[] = [followDryRuns, stopIfAsked, awaitNodes, concludeDryRun];
 
 /** These steps run when one of the lists above has finished, and before `RESTORE`. */
-const CONCLUDE: readonly RollStep[] = [endCordon, settleImage];
+const CONCLUDE: readonly RollStep[] = [endCordon, settleImage, endProbe];
 
 /** What a pass does next. If `need` is set, the pass reads that part of the view and calls `nextOf` again. */
 export type Next = {
@@ -161,6 +165,11 @@ function firstResult(steps: readonly RollStep[], roll: Roll): RunResult | undefi
     if (result) return result;
   }
   return undefined;
+}
+
+function concludeDryRun(roll: Roll): RunResult {
+  const result = concludeNodes(roll);
+  return { ...result, why: result.why + describeMissingFallback(roll) };
 }
 
 /** Records which outdated instances a roll has left. */

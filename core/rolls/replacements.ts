@@ -2,7 +2,6 @@ import { countsTowardsSize } from "../cluster/group-size.ts";
 import type { GroupMember } from "../cluster/ports/aws.ts";
 import type { InstanceId } from "../contracts/ids.ts";
 import { isInService, isTerminating } from "../contracts/lifecycle.ts";
-import { isReplaced } from "../contracts/stored/run-item.ts";
 import { CODES } from "../contracts/stored/table.ts";
 import { listed } from "../contracts/util/text.ts";
 import { secondsBetween } from "../contracts/util/time.ts";
@@ -10,20 +9,12 @@ import { type Again, waitFor } from "../engine/engine.ts";
 import type { Outcome } from "../nodes/record.ts";
 import { statusOf } from "../nodes/status.ts";
 import { findGroup, groupOf } from "./group.ts";
-import { endOf, isOnTrial, stopIfFailing } from "./guards.ts";
 import type { Roll, RunResult } from "./roll.ts";
-import {
-  hasSettled,
-  proven,
-  replacementsOf,
-  type Slot,
-  settleSeconds,
-  slotsOf,
-  updateSlots,
-} from "./slots.ts";
+import { proven, replacementsOf, type Slot, settleSeconds, slotsOf, updateSlots } from "./slots.ts";
 import type { GroupToRoll, NodeParts } from "./view.ts";
+import { keepsFallback } from "./window.ts";
 
-const POLL_SECONDS = { joining: 5, settling: 15 };
+const POLL_SECONDS = 5;
 
 /** Assigns a replacement to each terminated node and each surge slot, and tracks the replacement until it is healthy. */
 export function trackReplacements(roll: Roll): undefined {
@@ -58,34 +49,7 @@ export function stopIfUnhealthy(roll: Roll): RunResult | undefined {
 export function awaitJoins(roll: Roll): Again | undefined {
   const trouble = troublesOf(roll, groupOf(roll)).find(Boolean);
   const why = "the new instances have to become healthy";
-  return trouble && waitFor(CODES.replacements, POLL_SECONDS.joining, why, trouble.why);
-}
-
-/** How long after the request's `settle` time a roll still waits for a task to work on its new nodes. */
-const UNDECIDED_SECONDS = 600;
-
-/**
- * Waits until one healthy replacement, if there is any, has settled, and a task that was placed there works. The first
- * drain does not wait for that, since otherwise a short maintenance window would replace no node.
- */
-export function awaitTrial(roll: Roll): RunResult | undefined {
-  if (!roll.nodes.some(isReplaced) && roll.now < endOf(roll)) return undefined;
-  const group = groupOf(roll);
-  const [first] = proven(roll.record, group);
-  if (!first) return undefined;
-  const wait = (why: string): Again =>
-    waitFor(CODES.settling, POLL_SECONDS.settling, why, first.id);
-  if (!hasSettled(roll, group))
-    return wait("the first replacement has to stay healthy for some time");
-  const failing = isOnTrial(roll) && stopIfFailing(roll);
-  if (failing) return failing;
-  if (roll.record.watched?.isUndecided && !hasSettled(roll, group, UNDECIDED_SECONDS))
-    return wait("no task on the new nodes has been shown to work yet");
-  if (isOnTrial(roll)) {
-    roll.updateImagePatching({ verdict: "passed" });
-    roll.notes.push(`image ${roll.record.patch?.image} has passed its trial on ${first.id}`);
-  }
-  return undefined;
+  return trouble && waitFor(CODES.replacements, POLL_SECONDS, why, trouble.why);
 }
 
 /** Auto Scaling does not say which instance replaces which. So any instance that is new since the latest drain began counts. */
@@ -105,7 +69,8 @@ function assignReplacements(roll: Roll, { members, outdated, desiredCapacity }: 
     const { id, state = "awaited", since = now } = replacement ?? {};
     if (state === "not-needed" || (id && staying.has(id))) return replacement;
     // The replacement was healthy and the roll has moved on, so its later termination by AWS does not concern the roll.
-    if (state === "healthy" && id && known.has(id)) return { state: "not-needed", since };
+    if (state === "healthy" && id && known.has(id) && !keepsFallback(roll))
+      return { state: "not-needed", since };
     const next = unnamed.shift();
     if (!next && !old && staying.size >= desiredCapacity) return { state: "not-needed", since };
     if (next)

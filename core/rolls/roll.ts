@@ -1,3 +1,4 @@
+import type { ProbeRun } from "../cluster/ports/probes.ts";
 import { isServersGroup } from "../contracts/config/cluster.ts";
 import { type Policies, policiesOf } from "../contracts/config/groups.ts";
 import type { Config } from "../contracts/config/index.ts";
@@ -25,6 +26,7 @@ export type RollAction =
   | { readonly kind: "lower-size"; readonly to: number | undefined }
   /** Sets the image in the group's launch template. */
   | { readonly kind: "try-image" | "revert-image"; readonly image: string; readonly text: string }
+  | { readonly kind: "start-probe" | "end-probe"; readonly run: ProbeRun }
   /** Terminates instances of the warm pool. */
   | { readonly kind: "terminate"; readonly ids: readonly InstanceId[] };
 
@@ -135,4 +137,12 @@ export function orError<Value>(read: () => Value): Value | PortError {
     if (error instanceof PortError) return error;
     throw error;
   }
+}
+
+/** Returns undefined if the read is denied: an attached cluster may give run-runbook no access to Nomad. */
+export function unlessDenied<Value>(read: () => Value): Value | undefined {
+  const value = orError(read);
+  if (!(value instanceof PortError)) return value;
+  if (value.kind === "denied") return undefined;
+  throw value;
 }

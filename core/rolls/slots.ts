@@ -1,6 +1,6 @@
 import type { NodeId } from "../contracts/ids.ts";
 import type { Replacement } from "../contracts/stored/run-item.ts";
-import { secondsBetween, secondsOf } from "../contracts/util/time.ts";
+import { later, secondsBetween, secondsOf } from "../contracts/util/time.ts";
 import type { Roll } from "./roll.ts";
 import type { GroupToRoll, RunRecord } from "./view.ts";
 
@@ -51,14 +51,16 @@ export function proven(
   );
 }
 
-/** Whether a replacement has stayed healthy for the request's `settle`. */
+/** Whether a replacement has stayed healthy for the request's `settle`, since the trial's allocations began to move. */
 export function hasSettled(
   roll: Roll,
   group: Pick<GroupToRoll, "outdated">,
   moreSeconds = 0,
 ): boolean {
+  const { movedAt } = roll.surge.trial ?? {};
   return proven(roll.record, group).some(
-    ({ since }) => secondsBetween(since, roll.now) >= settleSeconds(roll) + moreSeconds,
+    ({ since }) =>
+      secondsBetween(later(since, movedAt ?? since), roll.now) >= settleSeconds(roll) + moreSeconds,
   );
 }
 

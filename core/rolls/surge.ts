@@ -9,7 +9,7 @@ import { findGroup, instanceIdsOf } from "./group.ts";
 import { isRaisedBy, lowerMaximumTo } from "./maximum.ts";
 import type { Roll, RunResult } from "./roll.ts";
 import { replacementsOf } from "./slots.ts";
-import { inProgress, lacksCapacity } from "./window.ts";
+import { hasDrainedAny, inProgress, lacksCapacity } from "./window.ts";
 
 /**
  * A roll raises its group's size by the width of its window (the number of nodes that it replaces at a time), so that
@@ -96,6 +96,20 @@ function maySurge(roll: Roll): boolean {
   return !roll.isServers && roll.asked.cordon !== "none" && !roll.read("isAutoscaled");
 }
 
+function canGrow({ hasWeights, suspendedProcesses }: SizedGroup): boolean {
+  return !hasWeights && !suspendedProcesses.includes("Launch");
+}
+
+/** Why a roll would terminate its first old node before a new one is launched; undefined if it would surge. */
+export function whyNoSurge(roll: Roll): string | undefined {
+  const group = roll.read("size");
+  if (!group || !maySurge(roll) || !canGrow(group))
+    return "Drover may not add an instance to the group";
+  if (group.desiredCapacity < group.maxSize) return undefined;
+  const exception = hasCapacity(roll) ? ", which Drover exceeds only if no node can drain" : "";
+  return `the group is at its maximum of ${group.maxSize}${exception}`;
+}
+
 /**
  * Raises the group's size until the surge reaches `wanted`, as far as the maximum allows.
  * @param needed the surge that is required even if the group's maximum has to be raised for it.
@@ -107,7 +121,7 @@ export function raiseSize(roll: Roll, wanted: number, needed = 0): RunResult | u
   const isFalling = roll.nodes.some((node) => willDecrement(node) && node.phase !== "blocked");
   if (isFalling || count >= Math.max(wanted, needed) || !maySurge(roll)) return undefined;
   const group = roll.read("size");
-  if (!group || group.hasWeights || group.suspendedProcesses.includes("Launch")) return undefined;
+  if (!group || !canGrow(group)) return undefined;
   const { desiredCapacity: size, maxSize, deployedMaxSize: deployed } = group;
   const to = Math.max(Math.min(maxSize, size + wanted - count), size + needed - count);
   if (to <= size) {
@@ -119,6 +133,8 @@ export function raiseSize(roll: Roll, wanted: number, needed = 0): RunResult | u
   }
   roll.update({ known: instanceIdsOf(group.members) });
   roll.updateSurge({ size, raiseTo: to });
+  if (roll.record.runbook === "Roll Group" && !roll.surge.trial && !hasDrainedAny(roll))
+    roll.updateSurge({ trial: {} });
   if (to > maxSize) {
     const from = isRaisedBy(maximum, group) ? maximum.from : maxSize;
     roll.updateSurge({ maximum: { from, to, deployed } });

@@ -3,6 +3,7 @@ import type { BlockedEvaluation } from "../cluster/picture.ts";
 import type { GroupMember, ScalingGroup } from "../cluster/ports/aws.ts";
 import type { Allocation, NomadNode } from "../cluster/ports/cluster.ts";
 import type { Mode } from "../cluster/ports/index.ts";
+import type { ProbeResult } from "../cluster/ports/probes.ts";
 import type { SystemJob } from "../cluster/ports/system-jobs.ts";
 import type { Config } from "../contracts/config/index.ts";
 import type { InstanceId, NodeId } from "../contracts/ids.ts";
@@ -52,6 +53,8 @@ export interface Parts {
   /** The system jobs of the node pool. */
   readonly systemJobs: readonly SystemJob[];
   readonly tasks: NewTasks;
+  /** Undefined unless the roll's probe is in progress. */
+  readonly probe: ProbeResult | undefined;
   /** Why the Nomad, Consul or Vault versions that new instances would install may not join the cluster. */
   readonly versions: string | undefined;
   readonly servers: ServerHealth | undefined;

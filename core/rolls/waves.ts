@@ -10,13 +10,15 @@ import { planCordon } from "./cordon.ts";
 import { awaitNodes, repeatRequests } from "./follow.ts";
 import { forecastOf } from "./forecast.ts";
 import { findGroup, groupOf, instanceIdsOf, outdatedIn } from "./group.ts";
-import { awaitSystemUpdates, refuseVersions, stopIfFailing, stopIfLate } from "./guards.ts";
+import { awaitSystemUpdates, endOf, refuseVersions, stopIfFailing, stopIfLate } from "./guards.ts";
 import { byReason, describe, effectsOf, withFewRestarts } from "./outcome.ts";
-import { awaitJoins, awaitTrial } from "./replacements.ts";
+import { awaitJoins } from "./replacements.ts";
 import { orError, type Roll, type RunResult } from "./roll.ts";
 import { awaitedOf, proven } from "./slots.ts";
 import { raiseSize, surgeForCapacity, toDecrement } from "./surge.ts";
+import { awaitTrial } from "./trial.ts";
 import {
+  hasBegunToDrain,
   inProgress,
   isKept,
   isPastTrial,
@@ -40,10 +42,10 @@ export function withdrawBlocked(roll: Roll): RunResult | undefined {
   const { now, record } = roll;
   const areOthersLeft = record.runbook === "Empty Group" || pendingMembers(roll).length > 0;
   const nodes = roll.nodes.map((node) => {
-    const { phase, isOver, attempt = { number: 1, at: now, firstAt: now } } = node;
+    const { isOver, attempt = { number: 1, at: now, firstAt: now } } = node;
     if (isOver || isReplaced(node) || attempt.withdrawnAt) return node;
-    const hasBegun = phase === "moving" || phase === "empty";
-    const isDue = isKept(node, roll) || (areOthersLeft && !hasBegun && mustYieldSlot(node, roll));
+    const isDue =
+      isKept(node, roll) || (areOthersLeft && !hasBegunToDrain(node) && mustYieldSlot(node, roll));
     if (!isDue) return { ...node, attempt };
     const isLast = isKept(node, roll) && attempt.number > 1;
     roll.notes.push(
@@ -93,9 +95,9 @@ export function beginWave(roll: Roll): RunResult | undefined {
 export function launchAhead(roll: Roll): RunResult | undefined {
   const group = groupOf(roll);
   const { count } = roll.surge;
-  if (count === 0 || !isPastTrial(roll, group)) return undefined;
+  if (count === 0 || !isPastTrial(roll, group) || roll.now >= endOf(roll)) return undefined;
   const open = inProgress(roll);
-  const draining = open.filter(({ phase }) => phase === "moving" || phase === "empty");
+  const draining = open.filter(hasBegunToDrain);
   // Each surge instance has to take the place of an old node that is terminated with a decrement.
   const untried = pendingMembers(roll).filter(({ instanceId }) => !roll.node(instanceId));
   const wanted = Math.min(widthOf(roll, group) + draining.length, untried.length);
@@ -128,7 +130,14 @@ export function beginNodes(
   const added = ids.map((nodeId): RunNode => {
     const { number = 0, firstAt = now } = roll.node(nodeId)?.attempt ?? {};
     const attempt = { number: number + 1, at: now, firstAt };
-    return { nodeId, group, attempt, ...(decrements.includes(nodeId) && { decrement: true }) };
+    const { restarts } = roll.node(nodeId) ?? {};
+    return {
+      nodeId,
+      group,
+      attempt,
+      ...(restarts && { restarts }),
+      ...(decrements.includes(nodeId) && { decrement: true }),
+    };
   });
   const others = roll.nodes.filter(({ nodeId }) => !ids.includes(nodeId));
   roll.update({

@@ -47,7 +47,21 @@ export function widthOf(roll: Roll, group: GroupToRoll): number {
 export function isPastTrial(roll: Roll, group: Pick<GroupToRoll, "outdated">): boolean {
   if (roll.record.runbook !== "Roll Group") return true;
   const isSlow = inProgress(roll).some((node) => ageOf(node, roll) >= TURN_SECONDS);
-  return (roll.nodes.some(isReplaced) || isSlow) && hasSettled(roll, group);
+  return (hasDrainedAny(roll) || isSlow) && hasSettled(roll, group);
+}
+
+export function hasDrainedAny({ nodes, surge }: Roll): boolean {
+  return surge.trial?.drainedAt !== undefined || nodes.some(isReplaced);
+}
+
+/** Whether the roll's drains keep their instances, since the trial of a surge instance has not passed yet. */
+export function keepsFallback({ surge: { trial } }: Roll): boolean {
+  return trial !== undefined && !trial.hasPassed;
+}
+
+/** Whether the node's allocations are moving, or have left. */
+export function hasBegunToDrain({ phase }: RunNode): boolean {
+  return phase === "moving" || phase === "empty";
 }
 
 /** The nodes whose drains the roll has requested, until they are empty and terminated. The roll does not wait for clean-up. */
@@ -108,6 +122,6 @@ export function mustYieldSlot(node: RunNode, roll: Roll): boolean {
   // Nodes that share a service take turns, since each drain degrades it for a moment.
   const mayWaitForOthers =
     blockers.some(({ blocker }) => blocker === "degraded") &&
-    roll.nodes.some((each) => !each.isOver && (each.phase === "moving" || each.phase === "empty"));
+    roll.nodes.some((each) => !each.isOver && hasBegunToDrain(each));
   return !mayWaitForOthers && ageOf(node, roll) >= BLOCKED_SECONDS;
 }

@@ -22,6 +22,7 @@ import { planSlot, releaseSlot, slotPauseSeconds, takeSlot } from "../../core/no
 import { readUnneeded } from "./decide.ts";
 import { cancel, conclude, undoCordon } from "./rollback.ts";
 import { advance, type DrainPass, type DrainStep, isIn, reset } from "./state.ts";
+import { checkProbe } from "./trial.ts";
 
 /** Maximum delay between passes before a maintenance window, since AWS may postpone the scheduled change meanwhile. */
 const MAX_PAUSE_SECONDS = 900;
@@ -103,7 +104,7 @@ async function checkServices(pass: DrainPass, others: Neighbours): Promise<Obsta
     drains(pass.plan) ? checkOwnServices(pass, others) : undefined,
     checkRunningDrains(pass, others),
   ]);
-  return own ?? update ?? ofOthers;
+  return own ?? update ?? ofOthers ?? checkProbe(pass);
 }
 
 /**

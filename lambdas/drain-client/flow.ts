@@ -55,6 +55,7 @@ import { abort, cancelOwnDrain, conclude, reconcile, release, suspend } from "./
 import { advance, DrainPass, type DrainStep, decideEnding, replan, reset } from "./state.ts";
 import { restoreCounts } from "./surge.ts";
 import { awaitTermination, finishAction, holdCordon, reportLeftOver } from "./terminate.ts";
+import { awaitTrial } from "./trial.ts";
 
 /**
  * Logs the restarted services, so that scale-in can limit how often it restarts each. Until the operation ends,
@@ -157,6 +158,7 @@ const VOLUNTARY = [
   stopKeptReplicas,
   awaitEmpty,
   awaitReplacements,
+  awaitTrial,
   finishAction,
 ];
 const CORDON = [findNode, admit, cordon, holdCordon];

@@ -7,7 +7,12 @@ import type { Again } from "../../core/engine/engine.ts";
 import { again, finish, next } from "../../core/engine/engine.ts";
 import { FAILED_PROBES } from "../../core/health/breaker.ts";
 import { readOutcomes } from "../../core/health/outcomes.ts";
-import { isProbeDue, jobsThatCannotStart } from "../../core/health/probe.ts";
+import {
+  isProbeDue,
+  jobsThatCannotStart,
+  mayProbe,
+  UNPLACED_SECONDS,
+} from "../../core/health/probe.ts";
 import { signsOfTasks } from "../../core/health/signs.ts";
 import { SYMPTOM_SECONDS } from "../../core/health/symptoms.ts";
 import { claimOf, ownsCordon, reopenClaim, uncordon } from "../../core/nodes/cordons.ts";
@@ -26,8 +31,6 @@ import { isProbeRunning } from "./tasks.ts";
 // docs/tasks/probe.md has the rules for users.
 
 export const POLL_SECONDS = 5;
-/** Drover skips a probe that Nomad has not placed within this time. */
-const UNPLACED_SECONDS = 120;
 /** Nomad usually places a probe within this time. */
 const PLACEMENT_SECONDS = 2;
 /** Maximum time for which a failed node is made eligible for its probe, since Nomad also places other tasks there. */
@@ -43,7 +46,8 @@ export const probe: HealStep = {
     if (!isProbeRunning(pass)) {
       if (!isSuspect && !(await isRepetitionDue(pass, node))) return next;
       planProbe(pass);
-      if (mayProbe(pass, node) && pass.mode === "act") return again(0, PERSIST_BEFORE_ACTING);
+      if (mayProbe(pass.policies, node) && pass.mode === "act")
+        return again(0, PERSIST_BEFORE_ACTING);
     }
     const result = await runProbe(pass, node);
     if (result.kind === "again") return result;
@@ -52,10 +56,6 @@ export const probe: HealStep = {
     return isSuspect ? again(POLL_SECONDS, "a probe is running on the node") : next;
   },
 };
-
-function mayProbe({ policies: { heal } }: HealPass, { hasProbe }: NomadNode): boolean {
-  return heal.enabled && Boolean(hasProbe ?? heal.probeJob);
-}
 
 /**
  * Whether to probe a failed node again: when the last result has expired, when the tolerance ends, after an operator has
@@ -90,7 +90,7 @@ async function runProbe(
 ): Promise<FinalProbeResult | Again | { readonly kind: "running" }> {
   const { ports, policies, healing, now } = pass;
   if (!policies.heal.enabled) return { kind: "skipped", why: "healing is off" };
-  if (!mayProbe(pass, node)) return NO_PROBE;
+  if (!mayProbe(policies, node)) return NO_PROBE;
   const run = { nodeId: node.id, at: healing.probe?.at ?? now, job: policies.heal.probeJob };
   const result = await ports.nomad.readProbe(run, now);
   if (result.kind === "not-started") {

@@ -1,5 +1,6 @@
 import type { SizedGroup } from "../../core/cluster/group-size.ts";
 import { lowerSize } from "../../core/cluster/group-size.ts";
+import type { ProbeRun } from "../../core/cluster/ports/probes.ts";
 import { policiesOf } from "../../core/contracts/config/groups.ts";
 import type { GroupName } from "../../core/contracts/ids.ts";
 import {
@@ -66,6 +67,10 @@ export async function carryOut(
       return raiseSize(pass, group, action);
     case "lower-size":
       return lowerGroupSize(pass, view.parts.size as SizedGroup, action.to);
+    case "start-probe":
+      return startProbe(pass, action.run);
+    case "end-probe":
+      return (await pass.ports.nomad()).endProbe(action.run);
     case "try-image":
     case "revert-image": {
       await pass.act(action.text, () =>
@@ -100,6 +105,15 @@ async function sendRequests(
     } as const,
   }));
   await ports.hints.send(flow, hints);
+}
+
+async function startProbe(pass: RunPass, run: ProbeRun): Promise<void> {
+  const { probe } = pass.record;
+  if (!probe) return;
+  const start = await (await pass.ports.nomad()).startProbe(run);
+  if (start.kind === "started") return pass.did(`started a probe on ${probe.id}`);
+  if (start.kind === "cannot-run") pass.saw(`${probe.id} was not probed: ${start.why}`);
+  pass.update({ probe: { ...probe, isOver: true } });
 }
 
 async function cordon(pass: RunPass): Promise<void> {

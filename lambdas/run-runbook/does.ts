@@ -114,6 +114,7 @@ async function continueRun(
       // A maximum that stayed raised still has to be restored.
       surge: maximum && { count: 0, size: 0, added: [], maximum },
       stayed: undefined,
+      probe: undefined,
       continued,
       continuedAt: pass.now,
     };

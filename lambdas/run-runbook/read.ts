@@ -6,6 +6,7 @@ import { reserving } from "../../core/engine/ports/deadline.ts";
 import { PortError } from "../../core/engine/ports/index.ts";
 import { ifUnreadable } from "../../core/engine/stored.ts";
 import { groupOf } from "../../core/rolls/group.ts";
+import { probeRunOf } from "../../core/rolls/probe.ts";
 import { Roll, Unread } from "../../core/rolls/roll.ts";
 import type { Need, NodeParts, Parts, RollView, RunRecord } from "../../core/rolls/view.ts";
 import type { RunPass } from "./run.ts";
@@ -91,6 +92,10 @@ const PARTS: {
   systemJobs: async (roll, { ports }) =>
     systemJobsIn(poolOf(roll), await (await ports.nomad()).systemJobs()),
   tasks: readNewTasks,
+  async probe(roll, { ports, now }) {
+    const run = probeRunOf(roll);
+    return run && (await ports.nomad()).readProbe(run, now);
+  },
   versions: async (roll, pass) => checkVersionSkew(pass, groupOf(roll)),
   servers: (_roll, { ports }) => ports.control.serverHealth(),
   inventory: (_roll, { ports }) => ports.inventory.read(),

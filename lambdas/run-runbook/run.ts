@@ -3,6 +3,7 @@ import type { ClusterReader, ServicesRecord } from "../../core/cluster/picture.t
 import type { AutoScaling } from "../../core/cluster/ports/aws.ts";
 import type { Nomad } from "../../core/cluster/ports/cluster.ts";
 import type { Control, DataInventory, Hints, Nodes } from "../../core/cluster/ports/index.ts";
+import type { NodeProbes } from "../../core/cluster/ports/probes.ts";
 import type { TaskOutcomes } from "../../core/cluster/ports/tasks.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
 import type { PatchedGroup } from "../../core/contracts/config/patching.ts";
@@ -50,6 +51,7 @@ export interface RollNomad
   extends Pick<Nomad, "findNodes" | "allocations">,
     Pick<ClusterReader, "blocked">,
     CordonNomad,
+    NodeProbes,
     TaskOutcomes {
   /** For each Nomad node id, the service task groups that the node runs or ran before its drain, as `namespace job group`. */
   servicesByNode(ids: readonly NomadNodeId[]): Promise<ReadonlyMap<string, readonly string[]>>;

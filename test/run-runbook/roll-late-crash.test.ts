@@ -25,7 +25,7 @@ it("a roll stops if a service is killed on the new image after three minutes", a
   world.ask("Roll Group", { group: pool.name });
   await clock.advance(20 * 60);
 
-  expect(old.filter((id) => pool.members.has(id)).length).toBeGreaterThanOrEqual(2);
+  expect(old.filter((id) => pool.members.has(id))).toEqual(old);
   expect(world.runs).toMatchObject([
     { outcome: "stopped", why: expect.stringContaining("search has crashed (out of memory)") },
   ]);

@@ -63,7 +63,7 @@ it("with the rule that the outcome names, all nodes are replaced", async () => {
 
 it("a roll that is stopped lists them, too", async () => {
   const world = await outdated();
-  const id = roll(world, { settle: "1h", within: "10m" });
+  const id = roll(world, { settle: "20m", within: "10m" });
   const { outcome, why } = await world.ended(id);
   const { restarts, stayed } = world.told.at(-1);
   expect([outcome, stayed]).toEqual(["stopped", [world.first, world.instances[2]]]);

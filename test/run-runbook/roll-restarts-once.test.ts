@@ -19,7 +19,8 @@ it.each([1, 3])("a roll with a budget of %i restarts each single replica once", 
   const placed = new Map<string, string>();
   const known = new Set(nomad.state.allocations.keys());
   nomad.onAllocationChange(({ id, job }) => {
-    if (job.count === 1 && !job.canaries && !known.has(id)) placed.set(id, job.id);
+    if (job.type === "service" && job.count === 1 && !job.canaries && !known.has(id))
+      placed.set(id, job.id);
   });
   world.roll({ settle: "1m" });
   await world.wait(() => world.run?.finished, 7_200);

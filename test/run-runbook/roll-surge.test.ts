@@ -255,8 +255,8 @@ it.each([5, 30, 60, 90, 120, 150, 180, 210, 240])(
 it("says so if no new node can be removed", async () => {
   const world = await outdated();
   const id = world.roll({ settle: "1h" });
-  await world.until(() => world.run(id)?.nodes?.[0]?.successor?.state === "healthy");
-  for (const { instanceId } of world.autoScaling.group(GROUP).members.values()) {
+  await world.until(() => world.run(id)?.nodes?.[0]?.isFallback);
+  for (const { id: instanceId } of world.run(id).surge.added) {
     world.cluster.nomad.registerJob({
       id: `on-${instanceId}`,
       onlyNodeId: world.cluster.nodeId(instanceId),
@@ -273,7 +273,7 @@ it("says so if no new node can be removed", async () => {
 it("can't be continued while it still removes its surge, and says so", async () => {
   const world = await outdated();
   const id = world.roll({ settle: "1h" });
-  await world.until(() => world.run(id)?.nodes?.[0]?.successor?.state === "healthy");
+  await world.until(() => world.run(id)?.nodes?.[0]?.isFallback);
   world.ask("Stop Run", { run: id });
   await world.until(() => world.run(id)?.stopped !== undefined);
   expect(await world.runToEnd("Continue Run", { run: id })).toMatchObject({

@@ -79,7 +79,9 @@ it("a service returns from a new node that the roll has not launched", async () 
     },
     { id: "wiki", check: true },
   );
-  world.cluster.releaseImage(GROUP, { failure: { kind: "tasks-fail", how: "check" } });
+  world.cluster.releaseImage(GROUP, {
+    failure: { kind: "tasks-fail", how: "check", sparesProbe: true },
+  });
   world.cluster.aws.autoScaling.setDesiredCapacity(GROUP, 2);
   await world.clock.advance(300);
   const finished = await world.runToEnd("Roll Group", { group: GROUP });
@@ -109,7 +111,10 @@ describe("services", () => {
         world.run({ id, count, check: true, warmUpSeconds: 20 });
       await startSettledSweeping(world);
 
-      cluster.releaseImage(GROUP, { resources: NODE, failure: { kind: "tasks-fail", how } });
+      cluster.releaseImage(GROUP, {
+        resources: NODE,
+        failure: { kind: "tasks-fail", how, sparesProbe: true },
+      });
       ask(world, "Roll Group", { group: GROUP, id: "new-image" });
       const minutesDown = new Map();
       for (let minute = 0; minute < 50; minute++) {
@@ -180,7 +185,7 @@ describe("a service that has started well on the new image", () => {
     nomad.setFailing(moved);
     expect((await world.ended(id))?.why).toContain("web fails its health checks, but it works");
     await world.clock.advance(60);
-    expect([oldNodesLeft(world), nomad.serving("web").length]).toEqual([2, 3]);
+    expect([oldNodesLeft(world), nomad.serving("web").length]).toEqual([3, 3]);
   });
 
   it("rejects no image if all its replicas fail their checks, as without their database", async () => {

@@ -175,7 +175,7 @@ it("a dry run says what is outdated and what would happen", async () => {
   expect(await scenario.ended(id)).toMatchObject({ outcome: "done" });
   const said = scenario.said(id).join("\n");
   expect(scenario.run(id)?.total).toBe(2);
-  expect(scenario.run(id)?.finished?.why).toBe("2 of 2 nodes would go ahead");
+  expect(scenario.run(id)?.finished?.why).toMatch(/^2 of 2 nodes would go ahead; no way back/);
   expect(said).toContain("would have");
   await scenario.clock.advance(600);
   expect(left(scenario)).toHaveLength(2);
@@ -258,7 +258,7 @@ describe("a node with the only copy of a service", () => {
   it("is named by a dry run, and at the end", async () => {
     const { scenario, host } = await withLedger();
     const dry = scenario.ask("Roll Group", { group: GROUP, dryRun: true });
-    expect((await scenario.ended(dry))?.why).toBe("1 of 3 nodes would be blocked");
+    expect((await scenario.ended(dry))?.why).toMatch(/^1 of 3 nodes would be blocked; no way back/);
     expect(scenario.linesOf(dry).filter(({ move }) => move?.blocker)).toMatchObject([
       { nodeId: host, move: { job: "ledger" } },
     ]);

@@ -123,7 +123,9 @@ it.each([
   const world = await crowded([job], options);
   happen(world);
   await world.clock.advance(300);
-  expect([zonesOf(world, "web"), moves(world), cordoned(world)]).toEqual([1, [], []]);
+  // A roll keeps the node that it has drained.
+  const undrained = cordoned(world).filter(({ lastDrain }) => !lastDrain);
+  expect([zonesOf(world, "web"), moves(world), undrained]).toEqual([1, [], []]);
 });
 
 it.each([

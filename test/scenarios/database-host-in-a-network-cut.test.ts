@@ -39,7 +39,7 @@ it.each([
 
     endCut();
     for (const id of clients)
-      if (id !== host && aws.ec2.get(id)?.state === "running") machines.find(id).mend();
+      if (id !== host && aws.ec2.find(id)?.state === "running") machines.find(id).mend();
     await clock.advance(90);
     machines.find(host).mend();
     await clock.advance(600);

@@ -242,8 +242,14 @@ function overBudget(world: World, broken: Broken): void {
     if (!isVoluntary(taken)) return;
     // A roll keeps new work from its other outdated nodes for a while. What runs there goes on.
     const kept = world.unfinishedRuns().flatMap(({ cordon }) => cordon?.nodes ?? []);
+    // A surge instance stands in for the node that a roll has drained for its trial.
+    const fallbacks = world
+      .unfinishedRuns()
+      .flatMap(({ nodes = [], surge }) =>
+        nodes.filter(({ attempt }) => surge?.count && attempt?.at <= surge.trial?.movedAt),
+      );
     const isKept = (id: string) =>
-      kept.some(({ nodeId }) => nodeId === id) && !world.findNode(id)?.drain;
+      [...kept, ...fallbacks].some(({ nodeId }) => nodeId === id) && !world.findNode(id)?.drain;
     const out = world.members().filter((id) => isVoluntary(id) && !isKept(id));
     if (out.length > world.setting.budget) broken(`${out.join(", ")} are without work`);
   });

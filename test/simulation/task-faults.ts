@@ -30,7 +30,14 @@ export function badImage(
       world.group.launchTemplate.latest += 1;
       ask(world, "Roll Group", { group: GROUP });
     };
-    release({ kind: "tasks-fail", how, jobs, afterSeconds });
+    // A probe has ended long before a late crash.
+    release({
+      kind: "tasks-fail",
+      how,
+      jobs,
+      afterSeconds,
+      sparesProbe: afterSeconds !== undefined,
+    });
     world.later(seconds, () => release(undefined));
     return `the group is rolled to an image on which tasks fail (${how}${afterSeconds ? " late" : ""}), and back after ${seconds} s`;
   };
@@ -146,11 +153,24 @@ function keptByData(world: World, id: string): number {
 /** Any other happening may take the old nodes or their capacity away, so only a bad image by itself is judged. */
 function downForLong(world: World, broken: Broken): void {
   const servedAt = new Map<string, Date>();
+  // Whether the first old node has ended in a group that was at its maximum, and had no new instance yet.
+  let hasDrainedFirst: boolean | undefined;
+  world.between.add((carryOut, name) => {
+    const { members, maxSize, launchTemplate } = world.group;
+    if (name === "autoScaling.terminate" && world.image.failure)
+      hasDrainedFirst ??=
+        members.size >= maxSize &&
+        [...members.values()].every((each) => each.templateVersion < launchTemplate.used);
+    return carryOut();
+  });
   const look = () => {
     if (world.scenes > 1) return;
     const now = world.clock.now();
     for (const { id } of world.setting.jobs) {
-      if (world.cluster.nomad.serving(id).length > 0 || hasNoWayBack(world, id))
+      if (
+        world.cluster.nomad.serving(id).length > 0 ||
+        (hasDrainedFirst && hasNoWayBack(world, id))
+      )
         servedAt.set(id, now);
       if (secondsBetween(servedAt.get(id) ?? now, now) > THERE_AND_BACK_SECONDS)
         broken(`${id} is down`);
@@ -160,7 +180,7 @@ function downForLong(world: World, broken: Broken): void {
   world.clock.in(0, look);
 }
 
-/** A known fault: a roll can replace the last old node with capacity for a job before a late crash shows. */
+/** A roll that may not add an instance can replace the last old node with capacity for a job before a late crash shows. */
 function hasNoWayBack({ cluster: { nomad }, image }: World, id: string): boolean {
   if (!image.failure?.afterSeconds) return false;
   const old = [...nomad.state.nodes.values()].filter((node) => !nomad.faultOf(node.id));
@@ -195,9 +215,18 @@ function downOnBrokenNode(world: World, broken: Broken): void {
   const look = () => {
     const isHindered = world.away.size > 0 || world.launchFailure || world.cutOff.size > 0;
     for (const { id } of world.setting.jobs) {
-      const latest = nomad.state
-        .ofJob(`default/${id}`)
-        .filter((each) => !each.nextId || !terminal(each));
+      const all = nomad.state.ofJob(`default/${id}`);
+      // A replacement that had to wait for capacity is not linked to its predecessor.
+      const latest = all.filter(
+        (each) =>
+          !terminal(each) ||
+          !(
+            each.nextId ||
+            all.some(
+              ({ number, createdAt }) => number === each.number && createdAt > each.createdAt,
+            )
+          ),
+      );
       const isStuck =
         latest.some(
           ({ nodeId, job }) => world.brokenNodes.has(nodeId) && !hasLocalData(world, job),

@@ -25,7 +25,7 @@ import type { Raw } from "../../contracts/stored/formats.ts";
 import { JOBS_ITEM, JobsItem } from "../../contracts/stored/jobs.ts";
 import { ModeItem, modeOf, withMode } from "../../contracts/stored/mode.ts";
 import { isRetained, NodeItem } from "../../contracts/stored/node-item.ts";
-import { RunItem, requestKey } from "../../contracts/stored/run-item.ts";
+import { RunItem, requestKey, trialStageOf } from "../../contracts/stored/run-item.ts";
 import {
   BREAKER_SORT_KEYS,
   BUDGET_SORT_KEY,
@@ -304,6 +304,10 @@ export function createRequests(client: DynamoDBDocumentClient, table: string): R
         .filter(({ phase, isOver, hasFailed }) => phase === "empty" || (isOver && !hasFailed))
         .map(({ nodeId }) => nodeId);
       return { emptied, surge: surge?.count ?? 0 };
+    },
+    async trialStage(run, id) {
+      const item = await read(run);
+      return item && trialStageOf(item, id);
     },
     async cordonedBy(run) {
       return (await read(run))?.cordon?.nodes.map(({ nomadNodeId }) => nomadNodeId) ?? [];

@@ -6,6 +6,7 @@ import type { CapacityItem, Restart } from "../../contracts/stored/capacity.ts";
 import type { DataLoss, Inventory } from "../../contracts/stored/local-data.ts";
 import type { Mode, withMode } from "../../contracts/stored/mode.ts";
 import type { NodeItem } from "../../contracts/stored/node-item.ts";
+import type { TrialStage } from "../../contracts/stored/run-item.ts";
 import type { ServerHealth } from "../../contracts/stored/server-health.ts";
 import type { ServicesItem } from "../../contracts/stored/services.ts";
 import type { Clock, Journal, Metrics, Records, Ticks } from "../../engine/ports/index.ts";
@@ -107,6 +108,8 @@ export interface Requests {
   cordonedBy(run: RunId): Promise<readonly NomadNodeId[]>;
   /** The nodes that a roll has drained, and by how many instances it has raised its group's size. */
   progressOf(run: RunId): Promise<{ readonly emptied: readonly NodeId[]; readonly surge: number }>;
+  /** @returns undefined unless the run's trial holds the node's drain. */
+  trialStage(run: RunId, id: NodeId): Promise<TrialStage | undefined>;
 }
 
 /** The queues of the flows. Methods throw a `PortError` of system `sqs`. */

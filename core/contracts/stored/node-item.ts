@@ -7,7 +7,7 @@ import { lifecycleOf } from "../lifecycle.ts";
 import { ALL_FLOWS } from "../names.ts";
 import { Instant } from "../util/time.ts";
 import { PRODUCTS } from "./snapshots.ts";
-import { WorkItem } from "./table.ts";
+import { CODES, WorkItem } from "./table.ts";
 
 /** A lifecycle hook at which the instance waits until somebody completes it. */
 const HookItem = z.object({
@@ -502,4 +502,9 @@ export function hasFailedToJoin(record: NodeItem | undefined): boolean {
   return (
     record?.flow === "join-client" && !record.finished && Boolean(record.progress.join?.verdict)
   );
+}
+
+/** Whether the node is drained, and only stays so that its services can return if a roll's trial fails. */
+export function isFallback(record: NodeItem | undefined): boolean {
+  return record?.waiting?.code === CODES.fallback;
 }

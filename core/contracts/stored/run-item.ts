@@ -81,6 +81,8 @@ const RunNode = z.object({
   successor: Replacement.optional(),
   /** A surge instance replaces the node, so its termination lowers the desired capacity. */
   decrement: z.boolean().optional(),
+  /** The node is drained, and its instance stays until the trial has passed. */
+  isFallback: z.boolean().optional(),
 });
 export type RunNode = z.output<typeof RunNode>;
 
@@ -171,6 +173,15 @@ export const RunItem = WorkItem.extend({
   uncordonedAt: Instant.optional(),
   /** When a roll last read the tasks on its new nodes, and whether none of them had proved to work. */
   watched: z.object({ at: Instant, isUndecided: z.boolean().optional() }).optional(),
+  /** The probe of a roll's first new node. `at` identifies the probe's run. */
+  probe: z
+    .object({
+      id: InstanceId,
+      nomadNodeId: NomadNodeId.optional(),
+      at: Instant,
+      isOver: z.boolean().optional(),
+    })
+    .optional(),
   /** The instances that a roll adds to its group, so that new nodes join before old ones drain. */
   surge: z
     .object({
@@ -189,6 +200,15 @@ export const RunItem = WorkItem.extend({
         .optional(),
       /** An entry for each instance that was ever added. */
       added: z.array(Replacement).readonly(),
+      /** The trial of a surge instance. Until it has passed, the roll's drains keep their instances as a fallback. */
+      trial: z
+        .object({
+          /** When allocations began to move for the trial, and when their node was empty. */
+          movedAt: Instant.optional(),
+          drainedAt: Instant.optional(),
+          hasPassed: z.boolean().optional(),
+        })
+        .optional(),
       /** The roll's outcome, held here while the roll restores the desired capacity. */
       ending: z.object({ outcome: z.enum(RUN_OUTCOMES), why: z.string(), at: Instant }).optional(),
       /** New instances on which services fail. They are removed first, even if the desired capacity is not raised. */
@@ -246,6 +266,28 @@ export function groupOfRun({ runbook, asked, nodes, known }: RunItem): GroupName
   if (runbook === "Replace Nodes") return known && nodes?.[0]?.group;
   const isOfGroup = runbook === "Roll Group" || runbook === "Empty Group";
   return isOfGroup ? (asked?.group as GroupName | undefined) : undefined;
+}
+
+/**
+ * What a roll's trial means for the drain of an old node.
+ * - `probing`: the drain may not begin yet.
+ * - `running`: the drained instance stays.
+ * - `abandoned`: the node returns to service.
+ */
+export type TrialStage = "probing" | "running" | "abandoned";
+
+/** @returns undefined if no trial holds the node's drain. */
+export function trialStageOf(
+  { nodes, surge, probe, stopped, finished }: RunItem,
+  id: NodeId,
+): TrialStage | undefined {
+  const node = nodes?.find(({ nodeId }) => nodeId === id);
+  if (!node || surge?.surplus?.some(({ nodeId }) => nodeId === id)) return undefined;
+  // The withdrawal may not have reached the drain yet.
+  if (node.attempt?.withdrawnAt) return "abandoned";
+  if (!surge?.trial || surge.trial.hasPassed) return undefined;
+  if (stopped || finished) return "abandoned";
+  return probe?.isOver ? "running" : "probing";
 }
 
 /** The intent key of a run's request, with which a node's record deduplicates the request. */

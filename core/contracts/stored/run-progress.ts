@@ -18,7 +18,13 @@ const PAST_TENSES = {
   diagnose: "diagnosed",
 } as const;
 
-const OPEN_STAGES = ["draining", "awaiting a replacement", "blocked", "failed"] as const;
+const OPEN_STAGES = [
+  "draining",
+  "kept as a fallback",
+  "awaiting a replacement",
+  "blocked",
+  "failed",
+] as const;
 
 /** @returns undefined if the run is not about nodes, or has not chosen any yet. */
 export function runProgress(run: RunItem): RunProgress | undefined {
@@ -49,5 +55,6 @@ function stageOf(
   if (isBlocked(node)) return "blocked";
   if (hasFailed) return phase === "waiting" ? "waiting" : "failed";
   if (isOver) return "awaiting a replacement";
+  if (node.isFallback) return "kept as a fallback";
   return phase === "moving" || phase === "empty" ? "draining" : "waiting";
 }

@@ -234,6 +234,8 @@ export const CODES = {
   replacements: "successors",
   /** A roll watches whether the first replacement stays healthy. */
   settling: "settling",
+  /** A drained node waits for the end of its roll's trial. */
+  fallback: "fallback",
   /** A roll waits for Nomad to judge the health of replicas on its new nodes. */
   verdict: "verdict",
 } as const;

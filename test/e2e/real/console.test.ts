@@ -290,8 +290,8 @@ it("shows a roll as squares that change colour, and forced work above voluntary 
   await sees(card("Latest runs"), /Drain Nodes.*Roll Group/s);
   await inspect("runs");
   await page.keyboard.type("go");
-  // During its trial, the roll stays at the surge instance and the first replacement.
-  await sees(card("Pool batch"), /20 outdated.*2 ready/s);
+  // During its trial, the roll stays at the surge instance and the fallback.
+  await sees(card("Pool batch"), /0 unavailable.*20 outdated(?=.*1 ready)(?=.*1 ineligible)/s);
   occupy(LEAVING, "export", 2);
   occupy(BATCH.at(-1) ?? "", "render", 1);
   cluster.aws.autoScaling.terminateInstance(LEAVING, false);
