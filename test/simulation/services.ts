@@ -140,7 +140,10 @@ function batchEnded(world: World, broken: Broken): void {
 function dataLeft(world: World, broken: Broken): void {
   onChosenEviction(world, ({ job, nodeId }, id) => {
     const isNew = isRecentFor(world, nodeId)(world.jobChangedAt.get(job.id));
-    if (hasLocalData(world, job) && !isNew)
+    const hasStarted = world.cluster.nomad
+      .allocationsOn(nodeId)
+      .some((each) => each.job.id === job.id && each.starts > 0);
+    if (hasLocalData(world, job) && hasStarted && !isNew)
       broken(`${job.id} is moved away from its data on ${id}`);
   });
 }
