@@ -12,6 +12,7 @@ import { listGroups } from "../../core/clients/aws/auto-scaling.ts";
 import { serversGroup } from "../../core/contracts/config/cluster.ts";
 import { CONFIG_FILE_NAME, parseDeployed } from "../../core/contracts/config/deployed.ts";
 import { type Config, ConfigError, parseConfig } from "../../core/contracts/config/index.ts";
+import { withoutStandby } from "../../core/contracts/config/volumes.ts";
 import { oneLine } from "../../core/contracts/util/text.ts";
 import { UserError } from "../../views/errors.ts";
 import { openServices } from "../../views/services.ts";
@@ -174,7 +175,7 @@ async function readFacts(
     readRecord(deployed).catch(() => undefined),
   ]);
   const all = groups?.map(
-    (group) => [group.AutoScalingGroupName ?? "", toRunningGroup(group)] as const,
+    (group) => [group.AutoScalingGroupName ?? "", toRunningGroup(group, deployed)] as const,
   );
   const { last } = record ?? {};
   const recorded = last?.remaining.includes("Automation") ? undefined : last?.release;
@@ -183,7 +184,10 @@ async function readFacts(
     sizes:
       all &&
       new Map(
-        all.map(([name, { desired, instances }]) => [name, Math.max(desired, instances.length)]),
+        all.map(([name, { desired, instances }]) => [
+          name,
+          withoutStandby(deployed, name, Math.max(desired, instances.length)),
+        ]),
       ),
     release: sweep ? (sweep.release ?? "0.3.0 or older") : recorded,
     last,
@@ -194,12 +198,12 @@ async function readFacts(
   };
 }
 
-function toRunningGroup(group: AutoScalingGroup): RunningGroup {
+function toRunningGroup(group: AutoScalingGroup, config: Config): RunningGroup {
   const { MinSize = 0, MaxSize = 0, DesiredCapacity = 0, Instances = [], LaunchTemplate } = group;
   return {
     minSize: MinSize,
-    maxSize: MaxSize,
-    desired: DesiredCapacity,
+    maxSize: withoutStandby(config, group.AutoScalingGroupName, MaxSize),
+    desired: withoutStandby(config, group.AutoScalingGroupName, DesiredCapacity),
     instances: Instances.map(({ InstanceId = "", LifecycleState = "" }) => ({
       id: InstanceId,
       state: LifecycleState,

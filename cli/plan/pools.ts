@@ -1,7 +1,7 @@
 import { groupName } from "../../core/contracts/config/cluster.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
 import { nodePoolOf, type Pool } from "../../core/contracts/config/pools.ts";
-import { volumesAtRisk } from "../../core/contracts/config/volumes.ts";
+import { volumesAtRisk, withoutStandby } from "../../core/contracts/config/volumes.ts";
 import { property, resourcesOf, type StackTemplate } from "../deploy/assembly.ts";
 import type { Comparison } from "./change.ts";
 
@@ -37,7 +37,11 @@ export function withDeployedLimits(config: Config, stacks: readonly StackTemplat
     return group
       ? {
           ...pool,
-          maxSize: Number(property(group, "MaxSize")),
+          maxSize: withoutStandby(
+            config,
+            groupName(config.name, pool.name),
+            Number(property(group, "MaxSize")),
+          ),
           spotPercent: 100 - Number(onDemand),
         }
       : pool;

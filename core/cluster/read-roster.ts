@@ -1,5 +1,6 @@
+import { withoutStandby } from "../contracts/config/volumes.ts";
 import { type InstanceId, isHybrid } from "../contracts/ids.ts";
-import { isInService } from "../contracts/lifecycle.ts";
+import { isInService, isLaunching } from "../contracts/lifecycle.ts";
 import { type HostIndex, indexHosts, withoutDomain } from "./identity.ts";
 import type { ScalingGroup } from "./ports/aws.ts";
 import type { PooledNode } from "./ports/cluster.ts";
@@ -101,5 +102,15 @@ async function groupsOf(
   const names = new Set(configured.map(({ name }) => name));
   if (ownGroup) names.add(ownGroup);
   const found = await Promise.all([...names].map((name) => ports.autoScaling.group(name)));
-  return found.filter((group) => group !== undefined);
+  return found
+    .filter((group) => group !== undefined)
+    .map((group) => {
+      const desiredCapacity = withoutStandby(config, group.name, group.desiredCapacity);
+      if (desiredCapacity === group.desiredCapacity) return group;
+      return {
+        ...group,
+        desiredCapacity,
+        members: group.members.filter((each) => !isLaunching(each)),
+      };
+    });
 }

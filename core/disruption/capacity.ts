@@ -3,15 +3,16 @@ import { groupName } from "../cluster/job-names.ts";
 import type { Allocation, NomadNode, PooledNode } from "../cluster/ports/cluster.ts";
 import type { Host } from "../cluster/ports/hosts.ts";
 import type { TaskGroup } from "../cluster/ports/workloads.ts";
-import { confirmed, contradiction, isLive } from "../cluster/services.ts";
+import { confirmed, contradiction, isLive, isSameGroup, refOf } from "../cluster/services.ts";
 import type { Subject } from "../cluster/subject.ts";
 import type { NomadNodeId } from "../contracts/ids.ts";
 import { listed } from "../contracts/util/text.ts";
-import { placeableElsewhere } from "./kept-volumes.ts";
+import { couldPlaceOn, placeableElsewhere } from "./kept-volumes.ts";
 import { demandOf } from "./moves.ts";
 import type { Obstacle } from "./obstacles.ts";
 import {
   type Demand,
+  firstFreeName,
   MAX_HOSTS,
   needsAllHosts,
   type Placement,
@@ -79,6 +80,54 @@ export async function readPlaceableElsewhere(
       ...(await readHosts(subject, ids.slice(hosts.length, hosts.length + HOSTS_AT_ONCE))),
     );
   return placeableElsewhere(demands, hosts, subject.config.groups);
+}
+
+/**
+ * Blocks the drain while jobs that wait for capacity could fill the node's replacement, before Nomad has placed the replicas
+ * with kept data there. The replacement is assumed to be like the node.
+ * @param staying the allocations that the replacement gets in any case: those of system jobs.
+ */
+export async function checkWaitingJobs(
+  subject: Subject,
+  node: NomadNode,
+  kept: readonly Allocation[],
+  staying: readonly Allocation[],
+): Promise<Obstacle | undefined> {
+  const blocked = await subject.ports.nomad.blockedJobs(node.nodePool);
+  const [host] = blocked.length > 0 ? await readHosts(subject, [node.id]) : [];
+  if (!host) return undefined;
+  const allocations = host.allocations.filter((each) =>
+    staying.some((it) => isSameGroup(it, each)),
+  );
+  const empty = { ...host, allocations };
+  const waiting = (await Promise.all(blocked.map((each) => readMissingReplicas(subject, each))))
+    .flat()
+    .filter(({ group }) => ![...kept, ...staying].some((each) => isSameGroup(each, refOf(group))))
+    .filter(({ name, group }) => couldPlaceOn(empty, name, group));
+  const own = kept.map(({ name, outline }) => ({ name, group: outline }));
+  const fitsAfter = (first: readonly Demand[]): boolean =>
+    simulatePlacement([...first, ...own], [empty]).unplaced.length === 0;
+  if (fitsAfter(waiting) || !fitsAfter([])) return undefined;
+  const namesOf = (demands: readonly Demand[]): string =>
+    listed([...new Set(demands.map(({ group }) => groupName(group)))]);
+  return {
+    why: `${namesOf(waiting)} could take the place of ${namesOf(own)} on the replacement: add capacity for the waiting job, or stop it`,
+  };
+}
+
+/** @param job as `namespace/job`. */
+async function readMissingReplicas({ ports }: Subject, job: string): Promise<Demand[]> {
+  const [namespace = "", ...rest] = job.split("/");
+  const ref = { namespace, jobId: rest.join("/") };
+  const [found, replicas] = await Promise.all([ports.nomad.job(ref), ports.nomad.copies(ref)]);
+  return (found?.groups ?? []).flatMap((group) => {
+    const current = replicas.filter(
+      (each) => each.group === group.name && each.version === found?.version,
+    );
+    const count = group.count - current.length;
+    const name = firstFreeName(group, new Set(current.map((each) => each.name)));
+    return count > 0 ? { name, group, count, isReserved: true } : [];
+  });
 }
 
 /** The other ready nodes of the node pools in which Nomad may place the demands. */

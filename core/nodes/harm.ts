@@ -12,12 +12,15 @@ export const HARM_TEXTS: Readonly<Record<HarmKind, string>> = {
   downtime: "the only replica of a service was stopped before the next one started",
   "count-left": "Drover scaled a task group to 2 for the drain, and could not scale it back to 1",
   "stop-hung": "a task was still running long after its kill timeout",
+  killed: "a task was killed, since it did not stop within its kill timeout",
 };
 
 /** Names the jobs that were harmed or restarted, and how. @returns undefined if none was. */
 export function describeHarm({ harm = [], restarts = [] }: Progress): string | undefined {
   const parts = [...Map.groupBy(harm, harmKindOf)].map(([kind, some]) => {
-    const jobs = some.map(({ job, accepted }) => (accepted ? `${job} (accepted)` : job));
+    const jobs = some.map(({ job, accepted }) =>
+      accepted && kind !== "killed" ? `${job} (accepted)` : job,
+    );
     return `${HARM_TEXTS[kind]}: ${jobs.join(", ")}`;
   });
   const restarted = restarts.map(({ job, group, gapSeconds }) => {
@@ -40,6 +43,8 @@ export function hasUnacceptedHarm({ harm = [] }: Progress): boolean {
 export function isHarmSettled({ harm = [], finalSnapshot }: Progress): boolean {
   const mayHaveHeldData = finalSnapshot && finalSnapshot.state !== "unneeded";
   if (mayHaveHeldData && !harm.some(({ kind }) => kind === "disk-lost")) return false;
+  // A kill fails no run, but the owner has to raise the job's kill timeout.
+  if (harm.some((each) => harmKindOf(each) === "killed")) return false;
   return harm.length > 0 && harm.every((each) => each.accepted || TRANSIENT.has(harmKindOf(each)));
 }
 

@@ -2,11 +2,13 @@ import { isDownOrDisconnected } from "../cluster/identity.ts";
 import { jobName } from "../cluster/job-names.ts";
 import type { Allocation } from "../cluster/ports/cluster.ts";
 import type { SlotHolder } from "../cluster/ports/index.ts";
-import { isLive, isSameGroup } from "../cluster/services.ts";
+import type { TaskGroup } from "../cluster/ports/workloads.ts";
+import { isLive, isSameGroup, readServices } from "../cluster/services.ts";
 import { policiesOf } from "../contracts/config/groups.ts";
 import { isDown, isFullyHealthy, SERVICES_VALID_SECONDS } from "../contracts/stored/services.ts";
 import { listed } from "../contracts/util/text.ts";
 import { addSeconds, secondsBetween } from "../contracts/util/time.ts";
+import { mayServe } from "../disruption/moves.ts";
 import type { Obstacle } from "../disruption/obstacles.ts";
 import { ifUnreadable } from "../engine/stored.ts";
 import { isAccepted } from "./harm.ts";
@@ -26,6 +28,13 @@ export async function readKeptReplicas(pass: Pass): Promise<Allocation[]> {
   return (await readAllocations(pass, node.id)).filter(
     (each) => each.jobType === "service" && isLive(each) && pass.hasKeptData(each),
   );
+}
+
+/** The task groups of those replicas that may be serving requests, and so have something to lose by a stop. */
+export async function readServingKeptGroups(pass: Pass): Promise<TaskGroup[]> {
+  return (await readServices(pass, await readKeptReplicas(pass)))
+    .filter((service) => mayServe(service).some(({ nodeId }) => nodeId === pass.node?.id))
+    .map(({ group }) => group);
 }
 
 /**

@@ -180,11 +180,11 @@ export class Pass extends WorkPass<NodeRecord> implements Subject {
     return isRevertAllowed ? this.#do(text, action) : this.act(text, action);
   }
 
-  /** Whether Drover has cordoned or drained the node, has scaled a job for it, or has begun to introduce its instance. */
+  /** Whether Drover has cordoned or drained the node, has scaled a job or its group for it, or has begun to introduce its instance. */
   get hasBegun(): boolean {
-    const { cordoned, drain, movingSince, surges, join } = this.record.progress;
+    const { cordoned, drain, movingSince, surges, standby, join } = this.record.progress;
     const hasDrained = drain ? drain.by === "drover" : movingSince;
-    return Boolean(cordoned || hasDrained || surges?.length || join?.turnAt);
+    return Boolean(cordoned || hasDrained || surges?.length || standby || join?.turnAt);
   }
 
   async #do<T>(text: string, action: () => Promise<"done" | T>): Promise<"done" | T> {

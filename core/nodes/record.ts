@@ -207,7 +207,7 @@ function beginRecord(intent: Intent, operation: OperationContext, before?: NodeR
 }
 
 function inherited(before: NodeRecord, intent: Intent, flow: FlowName): Progress {
-  const { slot, heal, cordoned, joinCordon, incomplete } = before.progress;
+  const { slot, heal, cordoned, joinCordon, incomplete, standby } = before.progress;
   const isRetry = before.intents.some(({ asked }) => asked && asked.run === intent.asked?.run);
   const isNewMachine = intent.reason === "launch-hook" || intent.reason === "new-root-volume";
   const join = inheritedJoinProgress(before, intent, flow);
@@ -217,6 +217,8 @@ function inherited(before: NodeRecord, intent: Intent, flow: FlowName): Progress
     ...(slot && flow !== "join-client" && { slot }),
     ...(cordoned && isContinuedByNext(before) && { cordoned }),
     ...(joinCordon && !isNewMachine && { joinCordon }),
+    // Healing can interrupt a drain that waits for its standby. The next drain uses or removes that instance.
+    ...(standby && { standby }),
     ...(!before.finished && unreported(before)),
     ...leftOnRetained(before),
     // A roll retries a blocked node in short attempts. The time for which a job has been broken accumulates across the attempts.
@@ -324,7 +326,9 @@ function deferIntent(record: NodeRecord, intent: Intent): NodeRecord {
 
 /** Whether `flow` preempts the record's drain. Only a voluntary drain that has not begun yields, since it may wait for days. */
 export function preemptsPendingDrain(flow: FlowName, record: NodeRecord): boolean {
-  const { cordoned, surges } = record.progress;
+  const { cordoned, surges, standby } = record.progress;
+  // While a standby is removed, the instance is protected from scale-in, which would block its repair.
+  if (standby?.isDropped) return false;
   if (record.flow !== "drain-client" || record.finished || surges?.length) return false;
   if (!PREEMPTING_FLOWS.has(flow) || cordoned || hasReached(record.progress, "cordoned"))
     return false;

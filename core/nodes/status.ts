@@ -85,6 +85,8 @@ interface Effects {
   readonly plannedStops: ListOf<"restarts">;
   /** Task groups wait for the node's replacement to attach their kept volume. */
   readonly awaitsKeptJobs: boolean;
+  /** Set while the drain has a standby: the images that this has to pull. */
+  readonly standbyImages: readonly string[] | undefined;
   /** The task groups that have a second replica for the drain. */
   readonly surges: ListOf<"surges">;
 }
@@ -134,6 +136,7 @@ export function statusOf(record: NodeItem): NodeStatus {
     restarts,
     plannedStops: plannedStopsOf(record),
     awaitsKeptJobs: Boolean(record.progress.keptGroups?.length),
+    standbyImages: record.progress.standby?.images,
     surges,
     ...drainStatusOf(record),
     ...healthStatusOf(record),
@@ -260,9 +263,9 @@ function milestonesOf({ flow, progress, intents, waiting }: NodeItem): NodeStatu
 }
 
 type Harm = NodeStatus["harm"][number];
-export type HarmKind = Harm["kind"] | "stop-hung";
+export type HarmKind = Harm["kind"] | "stop-hung" | "killed";
 
-/** A hung task is stored as a mark on another kind, since older releases know no `stop-hung`. */
-export function harmKindOf({ kind, isHung }: Harm): HarmKind {
-  return isHung ? "stop-hung" : kind;
+/** A hung or killed task is stored as a mark on another kind, since older releases know neither. */
+export function harmKindOf({ kind, isHung, isKilled }: Harm): HarmKind {
+  return isHung ? "stop-hung" : isKilled ? "killed" : kind;
 }

@@ -93,6 +93,8 @@ export function hasCapacity({ config, groupName }: Roll): boolean {
  */
 function maySurge(roll: Roll): boolean {
   if (hasCapacity(roll)) return true;
+  // The drain of a node with a kept volume launches the replacement itself.
+  if (roll.policies.disruption.keptMounts) return false;
   return !roll.isServers && roll.asked.cordon !== "none" && !roll.read("isAutoscaled");
 }
 

@@ -23,6 +23,8 @@ const FILES = [
   "infra/machines/export-journal.sh",
   "infra/machines/install-client.sh",
   "infra/machines/mount-volumes.sh",
+  "infra/machines/mount-kept-volumes.sh",
+  "infra/machines/stand-by.sh",
   "infra/machines/prepare-client.sh",
   "infra/machines/report-exit.sh",
   "infra/machines/install.sh",

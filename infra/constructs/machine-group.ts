@@ -85,6 +85,8 @@ export class MachineGroup extends Construct {
       instanceMaintenancePolicy: props.keptVolumeIds?.length
         ? { minHealthyPercentage: 0, maxHealthyPercentage: 100 }
         : { minHealthyPercentage: 100, maxHealthyPercentage: 200 },
+      // By default a scale-in takes the outdated instance, which has the volume, and leaves its standby.
+      terminationPolicies: props.keptVolumeIds?.length ? ["NewestInstance"] : undefined,
       lifecycleHookSpecificationList: [
         {
           lifecycleHookName: HOOKS.launch,

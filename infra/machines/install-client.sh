@@ -203,6 +203,8 @@ start_docker() {
 }
 
 prepare_reboots() {
+  local seconds=0
+  [ ${#kept_volume_ids[@]} = 0 ] || seconds=$(jq --raw-output '.client.max_kill_timeout | rtrimstr("s")' "$files/nomad.json")
   write /etc/systemd/system/drover-containers.service <<EOF
 [Unit]
 Description=Stops Nomad's containers at a shutdown, and removes them after the boot
@@ -213,8 +215,9 @@ Before=nomad.service
 Type=oneshot
 RemainAfterExit=yes
 ExecStart=-/usr/local/sbin/drover-prepare-client remove_containers
-ExecStop=/usr/local/sbin/drover-prepare-client stop_containers
-TimeoutSec=60
+ExecStop=/usr/local/sbin/drover-prepare-client stop_containers $seconds
+TimeoutStartSec=60
+TimeoutStopSec=$((seconds + 60))
 
 [Install]
 WantedBy=multi-user.target

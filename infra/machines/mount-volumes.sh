@@ -1,14 +1,11 @@
 # The part of install.sh that mounts a pool's volumes. Nomad is enabled only after it has succeeded.
 # shellcheck shell=bash disable=SC2154
 
-FORMATTED_TAG=drover:formatted
-ATTACH_SECONDS=${ATTACH_SECONDS:-60}
-
 mount_volumes() {
   local device path kept count=0
   while read -r -u 3 device path kept; do
     if [ -n "$kept" ]; then
-      mount_kept_volume "${kept_volume_ids[count++]}" "$device" "$path"
+      prepare_kept_volume "${kept_volume_ids[count++]}" "$device" "$path"
     else
       mount_instance_volume "$device" "$path"
     fi
@@ -30,95 +27,16 @@ add_to_fstab() { # device, path, type, options
   grep --quiet --no-messages --fixed-strings " $2 " "$root/etc/fstab" || echo "$* 0 0" >>"$root/etc/fstab"
 }
 
-# A kept volume may hold the only copy of a database. Whatever is unexpected ends the installation, which systemd repeats.
-mount_kept_volume() { # volume id, device name for EC2, path
-  local volume=$1 path=$3 description device type status=0
-  description=$(aws ec2 describe-volumes --volume-ids "$volume" --query 'Volumes[0]' --output json 2>said) ||
-    refuse_volume "can't be described"
-  attach_volume "$2"
-  device=$(await_device "$2") || refuse_volume "has not appeared as a device within $ATTACH_SECONDS s"
-
-  # With status 2, blkid has recognized nothing. That is also its answer for a damaged superblock.
-  type=$(blkid --probe --match-tag TYPE --output value "$device" 2>said) || status=$?
-  if [ "$status" = 2 ] && is_unused; then
-    refuse_if_data_is_elsewhere
-    mkfs.xfs -q "$device" 2>said || refuse_volume "can't be formatted"
-    type=xfs
-  fi
-  [ -n "$type" ] || refuse_volume "has been in use, and has no readable file system. It was left unchanged"
-
-  # With nofail the machine still boots without the disk, so that it can be reached. Nomad does not start then.
-  add_to_fstab "$device" "$path" "$type" noatime,nodev,nosuid,nofail
-  write "/etc/systemd/system/nomad.service.d/$volume.conf" <<<"[Unit]"$'\n'"RequiresMountsFor=$path"
-  mountpoint --quiet "$path" || mount "$path" 2>said || refuse_volume "can't be mounted. It was not repaired"
-  grow_file_system || echo "kept volume $volume keeps its former size: $(<said)" >&2
-
-  # Tasks run as any user. Later the mode is the job's own business: PostgreSQL, for one, insists on 0700.
-  if is_unused && [ -z "$(ls -A "$root$path")" ]; then chmod 1777 "$root$path"; fi
-  is_tagged || aws ec2 create-tags --resources "$volume" --tags "Key=$FORMATTED_TAG,Value=true" 2>said ||
-    refuse_volume "can't be tagged as formatted"
-}
-
-# The functions below use the variables of mount_kept_volume.
-
-# join-client raises an alarm for a line that begins like this one.
-refuse_volume() { # what is wrong; the file "said" has the last command's own words
-  local words
-  words=$(tr --squeeze-repeats '\n\t' ' ' <said)
-  echo "drover: kept volume $volume for $path $1${words:+: ${words:0:300}}" >&2
-  exit 1
-}
-
-is_tagged() { jq --exit-status --arg key "$FORMATTED_TAG" 'any(.Tags[]?; .Key == $key)' <<<"$description" >/dev/null; }
-
-is_unused() {
-  jq --exit-status --arg key "$FORMATTED_TAG" \
-    '.VolumeId and (.SnapshotId // "") == "" and all(.Tags[]?; .Key != $key)' <<<"$description" >/dev/null
-}
-
-# A stack that was deleted and created again has a new volume, and the restored job would start on an empty directory.
-refuse_if_data_is_elsewhere() {
-  local filters former
-  filters=$(jq --compact-output --arg formatted "$FORMATTED_TAG" '[{Name: "tag-key", Values: [$formatted]}, (.Tags[]? |
-    select(.Key == "drover:deployment" or .Key == "drover:kept-volume") | {Name: "tag:\(.Key)", Values: [.Value]})]' <<<"$description")
-  former=$(aws ec2 describe-volumes --filters "$filters" --query 'Volumes[].VolumeId' --output text 2>said) ||
-    refuse_volume "can't be compared with former volumes"
-  [ -z "$former" ] || refuse_volume "is empty, and the former volume $former has this pool's data"
-}
-
-# EC2 releases the volume when the former instance has ended. Nothing detaches it earlier: that instance may still write.
-attach_volume() { # device name for EC2
-  local instance holder
-  instance=$(own_instance_id 2>said) || refuse_volume "can't be attached without the id of this instance"
-  holder=$(jq --raw-output '.Attachments[0].InstanceId // ""' <<<"$description")
-  [ "$holder" != "$instance" ] || return 0
-  [ -z "$holder" ] || refuse_volume "is still attached to $holder"
-  aws ec2 attach-volume --volume-id "$volume" --instance-id "$instance" --device "$1" >/dev/null 2>said ||
-    refuse_volume "can't be attached"
-}
-
-own_instance_id() {
-  local token imds=${IMDS:-http://169.254.169.254} ask=(curl --silent --show-error --fail --max-time 5)
-  token=$("${ask[@]}" --request PUT --header 'X-aws-ec2-metadata-token-ttl-seconds: 60' "$imds/latest/api/token") &&
-    "${ask[@]}" --header "X-aws-ec2-metadata-token: $token" "$imds/latest/meta-data/instance-id"
-}
-
-# NVMe disks are numbered in any order, and have the volume's id as their serial number. Only Xen keeps the name.
-await_device() { # device name for EC2
-  local candidate until=$((SECONDS + ATTACH_SECONDS))
-  while true; do
-    for candidate in "/dev/disk/by-id/nvme-Amazon_Elastic_Block_Store_${volume/-/}" "${1/sd/xvd}"; do
-      if [ -e "$root$candidate" ]; then echo "$candidate" && return; fi
-    done
-    [ "$SECONDS" -lt "$until" ] || return 1
-    sleep 1
-  done
-}
-
-# The volume is larger than its file system after an edit of `gigabytes`, or a restore from a smaller one.
-grow_file_system() {
-  case $type in
-    xfs) xfs_growfs "$path" ;;
-    ext[34]) resize2fs "$device" ;;
-  esac >/dev/null 2>said
+# The pool's former instance may still have the volume, so drover-join mounts it, just before it starts Nomad.
+prepare_kept_volume() { # volume id, device name for EC2, path
+  install -D --mode 755 "$files/stand-by.sh" "$root/usr/local/sbin/drover-stand-by"
+  install -D --mode 755 "$files/mount-kept-volumes.sh" "$root/usr/local/sbin/drover-mount-kept-volumes"
+  write /usr/local/share/drover/mount-volumes.sh <"$files/mount-volumes.sh"
+  write "/etc/drover/kept-volumes/$1" <<<"$2 $3"
+  # Whoever starts Nomad, no job may get an empty directory. RequiresMountsFor does nothing until fstab has the volume.
+  write "/etc/systemd/system/nomad.service.d/$1.conf" <<EOF
+[Unit]
+RequiresMountsFor=$3
+AssertPathIsMountPoint=$3
+EOF
 }

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Prepares a client for the start of Nomad, or for a shutdown. Its units say when each part runs.
 #
-#   prepare-client.sh remove_containers | stop_containers | end_log_processes | wait_for_consul
+#   prepare-client.sh remove_containers | stop_containers SECONDS | end_log_processes | wait_for_consul
 set -euo pipefail
 
 containers() { docker ps --quiet --filter label=com.hashicorp.nomad.alloc_id "$@"; }
@@ -13,8 +13,19 @@ remove_containers() {
 }
 
 # Docker leaves them running when it stops, and one that ignores SIGTERM would hold up the shutdown for 90 seconds.
-stop_containers() {
-  systemctl is-active --quiet nomad || containers | xargs --no-run-if-empty docker stop -t 10
+# Docker does not know a task's kill_timeout, so those on a kept volume get the client's maximum.
+stop_containers() { # that maximum
+  local id mounts paths kept=() others=()
+  if systemctl is-active --quiet nomad; then return; fi
+  paths=$(cut --delimiter ' ' --fields 2 "${ROOT:-}"/etc/drover/kept-volumes/* 2>/dev/null) || true
+  docker ps --no-trunc --filter label=com.hashicorp.nomad.alloc_id --format '{{.ID}} {{.Mounts}}' | {
+    while read -r id mounts; do
+      if [ -n "$paths" ] && grep --quiet --fixed-strings "$paths" <<<"$mounts"; then kept+=("$id"); else others+=("$id"); fi
+    done
+    xargs --no-run-if-empty docker stop -t "${1:-10}" <<<"${kept[*]}" &
+    xargs --no-run-if-empty docker stop -t 10 <<<"${others[*]}" &
+    wait
+  }
 }
 
 # Two processes of Nomad pass a container's output through a FIFO, and a restart of Docker breaks them. Nomad replaces
@@ -39,4 +50,4 @@ wait_for_consul() {
   done
 }
 
-"$1"
+"$@"

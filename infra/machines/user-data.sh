@@ -264,6 +264,16 @@ configure_for_cluster() { # introduction
   systemctl enable --now drover-certificate.timer
 }
 
+# Only in a pool with kept volumes. Nomad's token comes with the introduction for which a standby waits.
+take_over_volumes() { # introduction
+  systemctl enable --now consul
+  rm --force "$kept/restart-consul"
+  drover-stand-by "$1"
+  until AWS_REGION=$region drover-mount-kept-volumes; do sleep "$PAUSE_SECONDS"; done
+  digest_of "$1" >"$work/introduced"
+  configure_nomad "$1"
+}
+
 start_agents() {
   local agent
   for agent in "${agents[@]}"; do
@@ -326,6 +336,7 @@ configure_nomad "$work/introduction"
 if jq --exit-status .cluster "$work/introduction" >/dev/null; then
   configure_for_cluster "$work/introduction"
 fi
+if [ -d "$ROOT/etc/drover/kept-volumes" ]; then take_over_volumes "$work/introduction"; fi
 if [[ $instance = mi-* && $used ]]; then start_agents_again "$work/introduction"; else start_agents; fi
 cp "$work/introduced" "$STATE_FOLDER/introduced.new"
 mv "$STATE_FOLDER/introduced.new" "$STATE_FOLDER/introduced"

@@ -40,6 +40,7 @@ export const FUNCTION_PERMISSIONS: Readonly<
       may.useTable(table),
       may.tellOutcomes(bus),
       takeFinalSnapshots(scope, config),
+      launchStandbys(scope, config),
       may.removeIntroductions(scope, config),
       may.readSecrets(scope, config, ["nomad", "consul", "vault"]),
     ),
@@ -218,6 +219,13 @@ export const FUNCTION_PERMISSIONS: Readonly<
     );
   },
 };
+
+/** The drain of a node with a kept volume launches its replacement first, and checks that this is up to date. */
+function launchStandbys(scope: Construct, { groups }: Deployment["config"]): Permissions {
+  const kept = groups.filter(({ keptMounts }) => keptMounts);
+  if (kept.length === 0) return may.NOTHING;
+  return may.combine(resizeGroups(scope, kept), may.describe("ec2:DescribeLaunchTemplates"));
+}
 
 /** Drover owns the size of the groups with `capacity`. It protects their instances while it lowers that. */
 function resizeGroups(scope: Construct, groups: Deployment["config"]["groups"]): Permissions {

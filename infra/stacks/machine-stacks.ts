@@ -4,7 +4,7 @@ import type { Construct } from "constructs";
 import { groupName } from "../../core/contracts/config/cluster.ts";
 import { patchedGroups } from "../../core/contracts/config/patching.ts";
 import { nodePoolOf } from "../../core/contracts/config/pools.ts";
-import { keptVolumesOf } from "../../core/contracts/config/volumes.ts";
+import { keptVolumesOf, SIZE_WITH_STANDBY } from "../../core/contracts/config/volumes.ts";
 import { SERVERS_TAG } from "../../core/contracts/names.ts";
 import { SERVER_HOOK_SECONDS } from "../../core/contracts/util/time.ts";
 import { KeptVolume } from "../constructs/kept-volume.ts";
@@ -66,7 +66,7 @@ export class PoolsStack extends Stack {
         keptVolumeIds: kept.map(({ volumeId }) => volumeId),
         permissions: combine(...kept.map(({ permissions }) => permissions)),
         least: pool.minSize,
-        most: pool.maxSize,
+        most: kept.length > 0 ? SIZE_WITH_STANDBY : pool.maxSize,
         ...props.platform?.attachmentsOf(nodePoolOf(pool)),
         config,
         foundation,

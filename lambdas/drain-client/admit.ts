@@ -5,7 +5,7 @@ import { isRunning, isSameGroup, refOf } from "../../core/cluster/services.ts";
 import { poolOf } from "../../core/cluster/subject.ts";
 import { METRICS } from "../../core/contracts/names.ts";
 import { formatTime, secondsBetween } from "../../core/contracts/util/time.ts";
-import { checkRunningDrains } from "../../core/disruption/capacity.ts";
+import { checkRunningDrains, checkWaitingJobs } from "../../core/disruption/capacity.ts";
 import type { Move } from "../../core/disruption/moves.ts";
 import type { Obstacle } from "../../core/disruption/obstacles.ts";
 import { obstacleTo } from "../../core/disruption/obstacles.ts";
@@ -16,6 +16,7 @@ import { again, next } from "../../core/engine/engine.ts";
 import { checkAvailability, checkFailingNode } from "../../core/nodes/availability.ts";
 import { isCordonedByRoll } from "../../core/nodes/cordons.ts";
 import { isAccepted } from "../../core/nodes/harm.ts";
+import { readKeptReplicas } from "../../core/nodes/kept-slot.ts";
 import { readAllocations } from "../../core/nodes/node.ts";
 import { PERSIST_BEFORE_ACTING, type StepResult } from "../../core/nodes/pass.ts";
 import { planSlot, releaseSlot, slotPauseSeconds, takeSlot } from "../../core/nodes/slots.ts";
@@ -104,7 +105,15 @@ async function checkServices(pass: DrainPass, others: Neighbours): Promise<Obsta
     drains(pass.plan) ? checkOwnServices(pass, others) : undefined,
     checkRunningDrains(pass, others),
   ]);
-  return own ?? update ?? ofOthers ?? checkProbe(pass);
+  return own ?? update ?? ofOthers ?? (await checkProbe(pass)) ?? checkCapacityOfReplacement(pass);
+}
+
+async function checkCapacityOfReplacement(pass: DrainPass): Promise<Obstacle | undefined> {
+  const { node, plan } = pass;
+  const kept = plan.action === "replace" ? await readKeptReplicas(pass) : [];
+  if (!node || kept.length === 0) return undefined;
+  const system = (await readAllocations(pass, node.id)).filter((each) => each.jobType === "system");
+  return checkWaitingJobs(pass, node, kept, system);
 }
 
 /**

@@ -247,7 +247,7 @@ const UNPLACED = "successor-unplaced";
 const WITHOUT_DATA = "a replacement has started without its data, which is still on this node";
 
 /** @returns the pending replacements, or the step's result if a replacement is unplaced, unhealthy or has lost its data. */
-async function checkReplacements(
+export async function checkReplacements(
   pass: DrainPass,
   node: NomadNode,
   allocations: readonly Allocation[],
@@ -328,7 +328,7 @@ async function findNewCanaries(
 }
 
 /** Restores each raised count as soon as the job has left the node, since any update of the job can overwrite the count. */
-async function endSurges(pass: Pass, allocations: readonly Allocation[]): Promise<void> {
+export async function endSurges(pass: Pass, allocations: readonly Allocation[]): Promise<void> {
   for (const surge of pass.record.progress.surges ?? []) {
     const ofJob = allocations.filter((each) => jobName(each) === jobName(surge));
     const isHere = (each: Allocation): boolean =>
@@ -434,6 +434,6 @@ async function noteFailedSurges(pass: Pass, allocations: readonly Allocation[]):
   }
 }
 
-function namesOf(allocations: readonly JobRef[]): string {
+export function namesOf(allocations: readonly JobRef[]): string {
   return listed([...new Set(allocations.map(jobName))]);
 }

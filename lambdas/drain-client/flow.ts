@@ -45,13 +45,17 @@ import { awaitSnapshot, describeSnapshot, snapshotInTime } from "./final-snapsho
 import { followInstance, IN_THE_POOL } from "./instance.ts";
 import {
   awaitBatchJobs,
+  noteKills,
   rememberKeptGroups,
   stopKeptReplicas,
   thenAwaitKeptJobs,
 } from "./kept-volumes.ts";
+import { moveNeighbours } from "./neighbours.ts";
 import { prepare, surge } from "./prepare.ts";
 import { recheckCancelledDrain } from "./replacements.ts";
 import { abort, cancelOwnDrain, conclude, reconcile, release, suspend } from "./rollback.ts";
+import { awaitStandby } from "./standby.ts";
+import { dropStandby, restoreSize } from "./standby-size.ts";
 import { advance, DrainPass, type DrainStep, decideEnding, replan, reset } from "./state.ts";
 import { restoreCounts } from "./surge.ts";
 import { awaitTermination, finishAction, holdCordon, reportLeftOver } from "./terminate.ts";
@@ -82,8 +86,8 @@ export const drainClient: Flow<DrainPass> = {
   passClass: DrainPass,
   *steps(pass) {
     replan(pass);
-    for (const step of DECIDE) yield bind(step, pass);
-    for (const step of stepsFor(pass)) yield bind(step, pass);
+    for (const step of DECIDE) if (appliesTo(pass, step)) yield bind(step, pass);
+    for (const step of stepsFor(pass)) if (appliesTo(pass, step)) yield bind(step, pass);
   },
   // Needed even when Nomad does not answer: otherwise the hook would time out.
   whileWaiting: [capDeadlineAtHookTimeout, heartbeatHooks, snapshotInTime],
@@ -112,7 +116,7 @@ function hasReachedGoal({ record, plan }: DrainPass): boolean {
   return Boolean(arrivedAt || (keptUntil && plan.holdUntil));
 }
 
-const DECIDE = [suspend, decide, reconcile, abortIfStuck];
+const DECIDE = [suspend, decide, restoreSize, reconcile, abortIfStuck];
 
 const FORCED = [
   cordonInBulk,
@@ -120,26 +124,33 @@ const FORCED = [
   cordonTerminatingNode,
   capDeadlineAtHookTimeout,
   prepare,
+  moveNeighbours,
   drain,
   rememberKeptGroups,
+  stopKeptReplicas,
   watchMoves("disks"),
   awaitEmpty,
+  noteKills,
   awaitDisks(BEFORE_FORCED_END),
   awaitSnapshot,
   completeHooks,
   followInstance,
   thenAwaitKeptJobs(cleanUp(awaitEnd, forcedEnding)),
 ];
-/** The steps for maintenance and repair. Only a repair waits for admission. */
+/** The steps for maintenance and repair. Only a repair waits for admission, and for a standby. */
 const withDeadline = (terms: DiskTerms): readonly DrainStep[] => [
   findNode,
   admit,
+  awaitStandby,
   cordon,
   prepare,
+  moveNeighbours,
   drain,
   rememberKeptGroups,
+  stopKeptReplicas,
   watchMoves("restarts"),
   awaitEmpty,
+  noteKills,
   awaitDisks(terms),
   finishAction,
 ];
@@ -149,14 +160,17 @@ const VOLUNTARY = [
   reportLeftOver,
   findNode,
   admit,
+  awaitStandby,
   cordon,
   awaitBatchJobs,
   surge,
+  moveNeighbours,
   drain,
   rememberKeptGroups,
   supervise,
   stopKeptReplicas,
   awaitEmpty,
+  noteKills,
   awaitReplacements,
   awaitTrial,
   finishAction,
@@ -175,6 +189,10 @@ function stepsFor({ plan, record }: DrainPass): readonly DrainStep[] {
   return { voluntary: VOLUNTARY, maintenance: MAINTENANCE, repair: REPAIR }[plan.class];
 }
 
+function appliesTo({ policies, record }: DrainPass, { isForKeptVolumes }: DrainStep): boolean {
+  return !isForKeptVolumes || Boolean(policies.disruption.keptMounts ?? record.progress.standby);
+}
+
 function bind(step: DrainStep, pass: DrainPass): Step {
   return {
     ...step,
@@ -185,7 +203,7 @@ function bind(step: DrainStep, pass: DrainPass): Step {
 }
 
 /**
- * Caps a wait at the time when the plan escalates. Before a finish, scales surged task groups back, and adds the harm
+ * Caps a wait at the time when the plan escalates. Before a finish, scales surged task groups and the group back, and adds the harm
  * to jobs to the outcome.
  */
 async function wrapUp(pass: DrainPass, result: StepResult): Promise<StepResult> {
@@ -198,11 +216,12 @@ async function wrapUp(pass: DrainPass, result: StepResult): Promise<StepResult> 
   if (drain?.by === "drover" && pass.plan.class !== "forced") await cancelOwnDrain(pass);
   await recheckCancelledDrain(pass);
   const mayEvict = mayStillEvict(pass);
-  if ((surges.length > 0 || mayEvict) && canWait(pass.plan) && !ending) {
+  const removal = await dropStandby(pass);
+  if ((surges.length > 0 || mayEvict || removal) && canWait(pass.plan) && !ending) {
     decideEnding(pass, result.outcome, result.why);
     reset(pass, "pending");
   }
-  const wait = (await restoreCounts(pass)) ?? (mayEvict ? LAST_EVICTIONS : undefined);
+  const wait = (await restoreCounts(pass)) ?? (mayEvict ? LAST_EVICTIONS : removal);
   const { progress } = pass.record;
   const notes = [describeHarm(progress), describeSnapshot(pass)].filter(Boolean);
   if (wait || notes.length === 0) return wait ?? result;

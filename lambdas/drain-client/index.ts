@@ -1,7 +1,10 @@
+import { AutoScalingClient } from "@aws-sdk/client-auto-scaling";
 import { EC2Client } from "@aws-sdk/client-ec2";
 import { createCapacityRecord, createRestartLog } from "../../core/clients/aws/capacity.ts";
 import { createFinalSnapshots } from "../../core/clients/aws/final-snapshots.ts";
+import { createGroupSizes } from "../../core/clients/aws/group-sizes.ts";
 import { createLossLog } from "../../core/clients/aws/local-data.ts";
+import { createLaunchTemplates } from "../../core/clients/aws/outdated.ts";
 import { createBudget } from "../../core/clients/aws/records.ts";
 import { createServicesRecord } from "../../core/clients/aws/services.ts";
 import { type Connections, composeWorker, type Wiring } from "../runtime/compose.ts";
@@ -19,10 +22,13 @@ export const handler = queueHandler((observability) =>
 );
 
 export async function connectDrainClient(wiring: Wiring): Promise<Connections> {
+  const [autoScaling, ec2] = [wiring.openClient(AutoScalingClient), wiring.openClient(EC2Client)];
   return {
     ...connectInstances(wiring),
     ...(await connectServersAndIntroductions(wiring, connectSystemsManager(wiring))),
-    snapshots: createFinalSnapshots(wiring.openClient(EC2Client), wiring.config.name),
+    sizes: createGroupSizes(autoScaling),
+    templates: createLaunchTemplates(autoScaling, ec2, wiring.clock),
+    snapshots: createFinalSnapshots(ec2, wiring.config.name),
     services: createServicesRecord(wiring.documents, wiring.table),
     lostData: createLossLog(wiring.documents, wiring.table, wiring.clock),
     budget: createBudget(wiring.documents, wiring.table, wiring.clock),

@@ -1,15 +1,24 @@
 import { orUnread } from "../../core/cluster/failed-calls.ts";
 import { jobName } from "../../core/cluster/job-names.ts";
-import { isLive, isRunning, isSameGroup, readService } from "../../core/cluster/services.ts";
+import {
+  isLive,
+  isRunning,
+  isSameGroup,
+  isStoppedLast,
+  readService,
+} from "../../core/cluster/services.ts";
+import { isInService } from "../../core/contracts/lifecycle.ts";
 import { listed } from "../../core/contracts/util/text.ts";
 import { earlier, secondsBetween } from "../../core/contracts/util/time.ts";
 import { hasKeptData } from "../../core/data/task-group.ts";
 import { again, next } from "../../core/engine/engine.ts";
+import { ifUnreadable } from "../../core/engine/stored.ts";
 import { isAccepted } from "../../core/nodes/harm.ts";
 import { readKeptReplicas } from "../../core/nodes/kept-slot.ts";
 import { readAllocations, readHeldData } from "../../core/nodes/node.ts";
 import type { Pass, Step } from "../../core/nodes/pass.ts";
 import { forceDrain } from "./drain.ts";
+import { hasMoved } from "./replacements.ts";
 import { abort } from "./rollback.ts";
 import {
   addRestart,
@@ -23,9 +32,9 @@ import {
 } from "./state.ts";
 
 // Kept data is data on a pool's kept volume: an EBS volume that outlives its instance, and is attached to the next one.
-// So a replica with kept data can't be replaced until its node is replaced. The downtime lasts from the start of the
-// drain until the next instance has joined. So these steps keep the drain short, and follow the replica after the
-// termination.
+// So a replica with kept data can't be replaced until its node is replaced. The downtime lasts from its stop until the
+// next instance has joined. standby.ts and neighbours.ts do what they can before the stop. These steps keep the rest
+// short, and follow the replica after the termination.
 
 const BATCH_PAUSE_SECONDS = 15;
 
@@ -76,24 +85,43 @@ export const rememberKeptGroups: DrainStep = {
 const PACING_SECONDS = 5;
 
 /**
- * Forces the drain once only replicas with kept data are left. Nomad stops a task group's next replica only when a
- * replacement is healthy, and no replacement can be placed.
+ * Forces the drain once a replica with kept data is stopping, since whatever stays on the node holds its disk. Nomad would wait
+ * for batch jobs, and would stop a task group's next replica only when a replacement is healthy, which can't be placed.
+ * A voluntary drain forces no other job, unless its downtime is accepted.
  */
 export const stopKeptReplicas: DrainStep = {
   name: "stop the replicas with kept data",
   needsNomad: true,
+  isForKeptVolumes: true,
   async run(pass) {
-    const { node, record, now } = pass;
-    const { noDeadline, startedAt = now } = record.progress.drain ?? {};
-    if (!node?.drain || !noDeadline || secondsBetween(startedAt, now) < PACING_SECONDS) return next;
-    const kept = await readKeptReplicas(pass);
-    if (kept.length === 0) return next;
-    const hasOtherAllocations = (await readAllocations(pass, node.id)).some(
-      (each) => each.jobType !== "system" && isLive(each) && !kept.includes(each),
-    );
-    return hasOtherAllocations
-      ? next
-      : forceDrain(pass, node, "stopped the remaining replicas, whose data is on kept volumes");
+    const { node, record, plan, now } = pass;
+    const { by, startedAt = now } = record.progress.drain ?? {};
+    if (!node?.drain || node.drain.deadlineNanoseconds < 0 || by !== "drover") return next;
+    if (secondsBetween(startedAt, now) < PACING_SECONDS) return next;
+    const all = await readAllocations(pass, node.id);
+    const kept = all.filter((each) => each.jobType === "service" && pass.hasKeptData(each));
+    const left = all.filter((each) => isLive(each) && !isStoppedLast(each));
+    const mayForce =
+      plan.class !== "voluntary" ||
+      left.every((each) => kept.includes(each) || isAccepted(pass, each));
+    return mayForce && left.length > 0 && kept.some((each) => isLive(each) || hasMoved(pass, each))
+      ? forceDrain(pass, node, "stopped the remaining allocations, which hold the kept volumes")
+      : next;
+  },
+};
+
+/** Names the jobs whose tasks were killed. A database then recovers as after a crash. */
+export const noteKills: DrainStep = {
+  name: "note the killed tasks",
+  isOptional: true,
+  isForKeptVolumes: true,
+  async run(pass) {
+    const { node, ports, record } = pass;
+    const { movingSince } = record.progress;
+    if (!node || !movingSince || !isIn(pass, "empty", "failed")) return next;
+    for (const each of await ports.nomad.outcomesOn([node.id]))
+      if (each.wasKilled && each.changedAt >= movingSince) noteHarm(pass, "killed", each);
+    return next;
   },
 };
 
@@ -123,9 +151,54 @@ export function thenAwaitKeptJobs(last: Step): Step {
       if (isLate || open.length === 0) return result;
       const jobs = listed([...new Set(open.map(jobName))]);
       const why = `waiting for the replacement to attach the kept volume, and for ${jobs} to become healthy there`;
-      return again(RETURN_PAUSE_SECONDS, why);
+      return again(RETURN_PAUSE_SECONDS, (await orUnread(pass, reportStuck(pass, open))) ?? why);
     },
   };
+}
+
+/**
+ * Reports, once, each task group that had failed before the drain, and that Nomad does not place on the replacement: a new node
+ * does not end a reschedule delay. Drover may not force a reschedule. It could scale the job to 0 and back, but a failure in
+ * between would switch the job off without an alarm.
+ * @returns what these task groups need; undefined if there is none.
+ */
+async function reportStuck(pass: Pass, open: readonly KeptGroup[]): Promise<string | undefined> {
+  const { ports, nodeId, group, now: at } = pass;
+  const pool = group && (await ports.autoScaling.group(group));
+  if (!pool?.members.some((each) => each.instanceId !== nodeId && isInService(each)))
+    return undefined;
+  const texts = await Promise.all(open.map((each) => describeStuck(pass, each)));
+  for (const [index, why] of texts.entries()) {
+    if (!why || open[index]?.isReported) continue;
+    await ports.outcomes.tell({
+      ...{ nodeId, group, why, at },
+      flow: "drain-client",
+      outcome: "reported",
+      seen: [],
+    });
+  }
+  noteKeptGroups(
+    pass,
+    open.map((each, index) => (texts[index] ? { ...each, isReported: true } : each)),
+  );
+  return texts.filter(Boolean).join("; ") || undefined;
+}
+
+async function describeStuck(
+  { ports, record }: Pass,
+  kept: KeptGroup,
+): Promise<string | undefined> {
+  const all = (await ports.nomad.outcomesOf([kept])).filter((each) => isSameGroup(each, kept));
+  const [last] = all
+    .filter((each) => each.nodeId === record.nomadNodeId || each.createdAt > kept.since)
+    .sort((a, b) => b.createdAt.getTime() - a.createdAt.getTime());
+  if (!last?.failure || last.state !== "ended") return undefined;
+  const { list } = (await ports.services?.get("services").catch(ifUnreadable(undefined))) ?? {};
+  const { repair } = list?.services.find((row) => isSameGroup(row, kept)) ?? {};
+  return (
+    repair &&
+    `${jobName(kept)} had failed, and Nomad has not started it on the replacement. ${repair.advice} Run: ${repair.command}`
+  );
 }
 
 /** @returns the task groups that have not returned yet. */

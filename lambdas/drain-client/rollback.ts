@@ -97,7 +97,7 @@ async function suspendDrain(pass: DrainPass): Promise<StepResult | undefined> {
 }
 
 /** Whether services with kept data are down until this node is eligible again, or is terminated. */
-function holdsKeptJobsDown({ record: { progress } }: Pass): boolean {
+export function holdsKeptJobsDown({ record: { progress } }: Pass): boolean {
   return Boolean(progress.keptGroups?.length) && !progress.replacedAt;
 }
 

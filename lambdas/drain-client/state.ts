@@ -25,6 +25,8 @@ export class DrainPass extends Pass {
   declare plan: Plan;
   /** The intents were verified against AWS in this pass, without the cached lifecycle state. */
   isVerified = false;
+  /** This pass has taken a step of `lowerSize`, whose result has to be stored before the next. */
+  hasShrunkGroup = false;
 
   /** Whether only Drover's own hooks keep the instance from terminating, so that heartbeats can delay the termination. */
   get isHeldByHooks(): boolean {
@@ -39,6 +41,8 @@ export class DrainPass extends Pass {
 export interface DrainStep extends Step<DrainPass> {
   /** The step fails without Nomad, so the plan's deadline ends its retries. */
   readonly needsNomad?: true;
+  /** Only a pool with a kept volume has the step. */
+  readonly isForKeptVolumes?: true;
 }
 
 type Drain = NonNullable<Progress["drain"]>;
@@ -200,12 +204,18 @@ export function noteDiskRisk(
 /** The record and the outcome event have to stay small. */
 const MAX_HARMS = 50;
 
+/** A kill is named, but fails no operation: the job's own `kill_timeout` allows it. */
+const STORED_AS = {
+  "stop-hung": { kind: "unhealthy", isHung: true },
+  killed: { kind: "downtime", isKilled: true, accepted: true },
+} as const;
+
 /** Writes harm to a job into the record and the journal, once. */
 export function noteHarm(pass: Pass, kind: HarmKind, ref: JobRef): void {
   const { harm = [] } = pass.record.progress;
   const job = jobName(ref);
   if (harm.some((each) => harmKindOf(each) === kind && each.job === job)) return;
-  const stored = kind === "stop-hung" ? { kind: "unhealthy" as const, isHung: true } : { kind };
+  const stored = kind === "stop-hung" || kind === "killed" ? STORED_AS[kind] : { kind };
   const added = { ...stored, job, ...(isAccepted(pass, ref) && { accepted: true }) };
   const alike = harm.filter(
     (each) => harmKindOf(each) === kind && each.accepted === added.accepted,
@@ -237,6 +247,15 @@ export type KeptGroup = NonNullable<Progress["keptGroups"]>[number];
 /** Notes the task groups that have yet to return to the node's kept volumes. */
 export function noteKeptGroups(pass: Pass, keptGroups: readonly KeptGroup[]): void {
   write(pass, { keptGroups });
+}
+
+export function noteStandby(pass: Pass, change: Partial<Progress["standby"]>): void {
+  const { standby = { since: pass.now, images: [] } } = pass.record.progress;
+  write(pass, { standby: { ...standby, ...change } });
+}
+
+export function forgetStandby(pass: Pass): void {
+  write(pass, { standby: undefined });
 }
 
 export function noteFinalSnapshot(pass: Pass, finalSnapshot: Progress["finalSnapshot"]): void {

@@ -6,14 +6,15 @@ import { KEEP_INSTANCE_META_KEY, METRICS } from "../../core/contracts/names.ts";
 import { addSeconds, formatTime, secondsBetween } from "../../core/contracts/util/time.ts";
 import type { Obstacle } from "../../core/disruption/obstacles.ts";
 import { obstacleInGroup } from "../../core/disruption/obstacles.ts";
+import { canWait } from "../../core/disruption/plan.ts";
 import { again, finish, next } from "../../core/engine/engine.ts";
 import { leaveCordonToOperator, uncordon } from "../../core/nodes/cordons.ts";
 import { readCurrentNode } from "../../core/nodes/node.ts";
-import { PERSIST_BEFORE_ACTING, type StepResult } from "../../core/nodes/pass.ts";
+import { FAILED_CALL, PERSIST_BEFORE_ACTING, type StepResult } from "../../core/nodes/pass.ts";
 import type { Outcome } from "../../core/nodes/record.ts";
 import { forgetLifecycle } from "../../core/nodes/state.ts";
 import { snapshotBeforeTermination } from "./final-snapshot.ts";
-import { abort, cancel, conclude } from "./rollback.ts";
+import { abort, cancel, conclude, holdsKeptJobsDown } from "./rollback.ts";
 import { advance, type DrainPass, type DrainStep, isIn } from "./state.ts";
 import { restoreCounts } from "./surge.ts";
 
@@ -42,7 +43,16 @@ export const finishAction: DrainStep = {
     await pass.act(plan.action === "scale-in" ? SCALED_IN : REPLACED, async () => "done");
     return finish("drained", "nothing was changed");
   },
+  onError({ message }, pass) {
+    const isRefused = pass.secondsWaitedFor(FAILED_CALL) >= REFUSED_SECONDS;
+    return isRefused && canWait(pass.plan) && holdsKeptJobsDown(pass)
+      ? abort(pass, `the instance can't be terminated: ${message}`)
+      : undefined;
+  },
 };
+
+/** How long a termination is retried while services with kept data are down. They then start on this node again. */
+const REFUSED_SECONDS = 15;
 
 /** Keeps a node cordoned for as long as an operator has asked. A cordon by policy stays until somebody lifts it. */
 export const holdCordon: DrainStep = {
@@ -149,13 +159,15 @@ async function terminate(pass: DrainPass, _proof: Evacuated): Promise<StepResult
   if (snapshot.kind === "failed") return holdOff(pass, snapshot.why);
   if (snapshot.kind !== "next") return snapshot;
   const isScaleIn = plan.action === "scale-in";
-  let decremented = isScaleIn || plan.intents.some(({ asked }) => asked?.decrement);
+  const { standby } = record.progress;
+  let decremented =
+    isScaleIn || standby !== undefined || plan.intents.some(({ asked }) => asked?.decrement);
   if (decremented) {
     const group = record.group && (await ports.autoScaling.group(record.group, "fresh"));
     const member = group?.members.find((each) => each.instanceId === instanceId);
     // A second request could decrement the desired capacity twice.
     if (!group || !member || !isInService(member)) return again(2, TERMINATING);
-    decremented = group.desiredCapacity > group.minSize;
+    decremented = group.desiredCapacity > (standby ? 1 : group.minSize);
     if (isScaleIn && member.protectedFromScaleIn) {
       return cancel(pass, "cancelled", "the instance is protected from scale-in");
     }
@@ -165,7 +177,7 @@ async function terminate(pass: DrainPass, _proof: Evacuated): Promise<StepResult
   const obstacle = isScaleIn ? undefined : await obstacleInGroup(pass);
   if (obstacle) return waitWhileBlocked(pass, obstacle);
   const isDirect = decremented || plan.intents.some(({ asked }) => asked?.terminate);
-  const done = await pass.act(decremented ? SCALED_IN : REPLACED, () =>
+  const done = await pass.act(decremented && !standby ? SCALED_IN : REPLACED, () =>
     isDirect
       ? ports.autoScaling.terminate(instanceId, { decrement: decremented })
       : setUnhealthy(pass),

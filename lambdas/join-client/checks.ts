@@ -100,13 +100,13 @@ async function checkLateJoin(pass: JoinPass, node?: NomadNode): Promise<string |
   return hasJoined ? "the instance has joined before" : undefined;
 }
 
-/** In observe mode an instance goes into service at once, as it would without Drover. The checks follow. */
+/** In observe mode an instance goes into service at once, as it would without Drover. The checks follow. A standby stays. */
 export const completeHookInObserveMode: JoinStep = {
   name: "let in",
   async run(pass) {
     const { ports, instanceId, lifecycle } = pass;
     const isAtHook = lifecycle?.stage === "launching" && lifecycle.hooks === "waiting";
-    if (pass.mode !== "observe" || !isAtHook) return next;
+    if (pass.mode !== "observe" || !isAtHook || pass.joining.standby) return next;
     for (const { group, name: hook } of pass.openHooks) {
       const done = await ports.autoScaling.complete({ group, hook, instanceId }, "CONTINUE");
       if (done === "done") pass.saw(`mode observe: hook ${hook} was completed before any check`);

@@ -15,6 +15,7 @@ import {
 import { conclude, decide } from "./decide.ts";
 import { introduce, vaultProven, wake } from "./introduce.ts";
 import { reachable } from "./reachable.ts";
+import { awaitPredecessor, noteDropped } from "./standby.ts";
 import type { JoinStep } from "./state.ts";
 import { JoinPass } from "./state.ts";
 import { versionsFit } from "./versions.ts";
@@ -31,6 +32,7 @@ export const joinClient: Flow<JoinPass> = {
     warmUp,
     unlessJoinEnded(versionsFit),
     unlessJoinEnded(reachable),
+    unlessJoinEnded(awaitPredecessor),
     unlessJoinEnded(introduce),
     unlessJoinEnded(wake),
     unlessJoinEnded(vaultProven),
@@ -41,6 +43,7 @@ export const joinClient: Flow<JoinPass> = {
     unlessJoinEnded(describeInConsul),
     unlessJoinEnded(makeEligible),
     decide,
+    noteDropped,
     completeHooks,
     conclude,
   ],

@@ -3,7 +3,7 @@ import type { WrappedSecretId } from "../../core/cluster/ports/cluster.ts";
 import { isHybrid } from "../../core/contracts/ids.ts";
 import { METRICS } from "../../core/contracts/names.ts";
 import type { IntroductionParameter } from "../../core/contracts/stored/introduction.ts";
-import { quote } from "../../core/contracts/util/text.ts";
+import { listed, quote } from "../../core/contracts/util/text.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { again, finish, next } from "../../core/engine/engine.ts";
 import { PortError } from "../../core/engine/ports/index.ts";
@@ -18,6 +18,7 @@ import {
   completeIntroduction,
   noteIntercepted,
   notePassed,
+  noteStandby,
   noteTurn,
   noteWoken,
 } from "./state.ts";
@@ -48,6 +49,33 @@ export const introduce: JoinStep = {
     return next;
   },
 };
+
+/** Gives a standby all but its token for Nomad, and the images to pull. `introduce` overwrites that when its turn has come. */
+export async function introduceAsStandby(pass: JoinPass, images: readonly string[]): Promise<void> {
+  const { ports, instanceId, joining } = pass;
+  if (joining.standby?.images.join() === images.join()) return;
+  const toPull = images.length > 0 ? `, which has to pull ${listed(images)}` : "";
+  await pass.act(`introduced the instance as a standby${toPull}`, async () => {
+    await prepareOnce(pass, "standby");
+    await ports.introductions?.put(instanceId, {
+      nodeName: instanceId,
+      cluster: await ports.clusterKeys?.forClient(),
+      consulToken: await ports.consul?.issueNodeToken(instanceId, instanceId),
+      standby: { images },
+    });
+    noteStandby(pass, images);
+    return "done";
+  });
+}
+
+/** A standby that has read its introduction may have written its report and its certificate request. */
+async function prepareOnce(
+  { ports: { introductions }, joining, instanceId }: JoinPass,
+  role?: "standby",
+): Promise<void> {
+  if (joining.standby || (role && (await introductions?.has(instanceId)))) return;
+  await introductions?.prepare(instanceId, role);
+}
 
 /**
  * Delay before `wake` restarts the machine's drover-join unit. The boot script polls for an introduction every few seconds, and
@@ -101,11 +129,13 @@ async function writeIntroduction(
   const isAfterFailure = joining.making || record.lease?.tookOver;
   if (isAfterFailure) {
     beginIntroduction(pass);
-    if (await introductions.has(instanceId)) return "found";
+    // In a pool with a kept volume, the parameter may be the introduction of a standby.
+    if (!pass.policies.disruption.keptMounts && (await introductions.has(instanceId)))
+      return "found";
   }
   if (isAfterFailure || record.vaultTokenAccessor) await revokeVault(pass);
   try {
-    await introductions.prepare(instanceId);
+    await prepareOnce(pass);
     const { introduction, undo } = await makeIntroduction(pass, name);
     await introductions.put(instanceId, introduction).catch(async (error: unknown) => {
       // Without an answer the parameter may have been written: the next attempt checks.
@@ -204,7 +234,7 @@ export const vaultProven: JoinStep = {
     const hasSecretId = introductions && introduced && pass.config.introduction?.vault;
     if (!hasSecretId || vaultProvenAt) return next;
     const report = await introductions.report(pass.record.nodeId);
-    if (!report) {
+    if (!report || "pulled" in report) {
       // The boot script logs in before it starts the agents, so a node that is eligible without a login has other credentials.
       if (isLate(pass) && (await readCurrentNode(pass))?.eligible) {
         return finish("not-pending", "its node is eligible already, with credentials of its own");

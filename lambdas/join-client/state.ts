@@ -58,6 +58,10 @@ export function completeIntroduction(pass: JoinPass, nodeName: string): void {
   write(pass, { join: { introduced: { at: pass.now }, making: undefined } });
 }
 
+export function noteStandby(pass: JoinPass, images: readonly string[]): void {
+  write(pass, { join: { standby: { images } } });
+}
+
 /** Notes that a machine outside AWS has been told to fetch its introduction. */
 export function noteWoken(pass: JoinPass): void {
   write(pass, { join: { isWoken: true } });

@@ -56,6 +56,7 @@ export type Connections = Pick<
       | "servers"
       | "externalNodes"
       | "autoScaling"
+      | "sizes"
       | "compute"
       | "snapshots"
       | "commands"
@@ -101,6 +102,7 @@ export async function composeWorker(
     externalNodes: undefined,
     servers: notUsed<Ports["servers"]>("servers", flow.name),
     autoScaling: notUsed<Ports["autoScaling"]>("autoScaling", flow.name),
+    sizes: notUsed<Ports["sizes"]>("sizes", flow.name),
     compute: notUsed<Ports["compute"]>("compute", flow.name),
     snapshots: notUsed<Ports["snapshots"]>("snapshots", flow.name),
     commands: notUsed<Ports["commands"]>("commands", flow.name),

@@ -1,4 +1,5 @@
 import { policiesOf } from "../../core/contracts/config/groups.ts";
+import { withoutStandby } from "../../core/contracts/config/volumes.ts";
 import { isInService } from "../../core/contracts/lifecycle.ts";
 import { METRICS } from "../../core/contracts/names.ts";
 import type { ShortGroup } from "../../core/contracts/stored/sweep-item.ts";
@@ -49,7 +50,7 @@ async function check(
   const isReported = faults.isReported("group-short", group);
   // An instance that has failed to join can go into service. That does not end a shortage.
   const unproven = isReported ? Math.max(0, unusable - (known?.unusable ?? unusable)) : 0;
-  if (serving - unproven >= desired) {
+  if (serving - unproven >= withoutStandby(config, group, desired)) {
     if (known?.cause) await write(`${group} has its desired capacity again`);
     return undefined;
   }

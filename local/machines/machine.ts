@@ -22,6 +22,8 @@ export type Host = Pick<Ec2Instance, "id" | "zone" | "privateIpAddress">;
 const UNIT_SECONDS = 1;
 /** `RestartSec` of the unit drover-install. */
 const INSTALL_PAUSE_SECONDS = 15;
+/** `PAUSE_SECONDS` of user-data.sh. */
+const MOUNT_PAUSE_SECONDS = 5;
 /** Of watch-servers.sh: how often it runs, and after what outage it restarts Nomad. */
 const WATCH_SECONDS = 5;
 const LONG_OUTAGE_SECONDS = 3_600;
@@ -224,9 +226,29 @@ export class Machine {
   /** Or starts them anew, those that run with what has changed. */
   #startAgents(introduction: IntroductionParameter): void {
     this.#program.in(UNIT_SECONDS, () => this.#startConsul());
-    this.#program.in(2 * UNIT_SECONDS, () => {
-      if (!this.#isCut) this.nomad.start(introduction);
-    });
+    this.#program.in(2 * UNIT_SECONDS, () => this.#startNomad(introduction));
+  }
+
+  #startNomad(introduction: IntroductionParameter): void {
+    const { mount } = this.#image;
+    if (mount && introduction.standby) {
+      this.#userData.standBy(introduction.standby.images, (image) => this.#pull(image));
+      return;
+    }
+    const failure = mount?.(this.instance.id);
+    if (failure) {
+      this.#write(failure);
+      this.#program.in(MOUNT_PAUSE_SECONDS, () => this.#startNomad(introduction));
+    } else if (!this.#isCut) this.nomad.start(introduction);
+  }
+
+  /** The model names an image after its job. @returns the error, if the pull fails. */
+  #pull(image: string): string | undefined {
+    const failure = this.#failure;
+    if (failure?.kind !== "tasks-fail" || !["pull", "login"].includes(failure.how))
+      return undefined;
+    const isHit = failure.jobs?.some((job) => image.startsWith(`${job}:`)) ?? true;
+    return isHit ? "Error response from daemon: manifest unknown" : undefined;
   }
 
   // With what there is by then: a try that failed must not bring an older token back.

@@ -20,6 +20,8 @@ const RESTART_SECONDS = 30;
 /** And for how long for another one, at a later boot. */
 const RETURN_SECONDS = 300;
 
+const PULL_SECONDS = 20;
+
 interface UserDataOptions {
   readonly instanceId: string;
   /** What the parameters' names begin with. */
@@ -52,6 +54,22 @@ export class UserData {
     const patienceSeconds = isKnown ? RETURN_SECONDS : PATIENCE_SECONDS;
     const run = ++this.#run;
     this.#options.program.in(0, () => this.#look(patienceSeconds, run));
+  }
+
+  /** stand-by.sh: pulls the images, reports, and waits for the next introduction. @param pull returns its error. */
+  standBy(images: readonly string[], pull: (image: string) => string | undefined): void {
+    const { instanceId, path, world, program } = this.#options;
+    const { report: name } = introductionNames(path, NodeId.parse(instanceId));
+    const report = (value: IntroductionReport) =>
+      world.parameters.overwrite(name, JSON.stringify(value));
+    const run = ++this.#run;
+    program.in(0, () => report({ pulled: [] }));
+    program.in(PULL_SECONDS, () => {
+      const results = images.map((image) => ({ image, error: pull(image) ?? "" }));
+      const pulled = results.flatMap(({ image, error }) => (error ? [] : image));
+      return report({ pulled, failed: results.find(({ error }) => error) });
+    });
+    program.in(0, () => this.#look(Number.POSITIVE_INFINITY, run));
   }
 
   /** There is nothing of it on the disk. */

@@ -122,10 +122,15 @@ export interface MachineImage {
   readonly resources?: NodeInput["resources"];
   /** All that its Nomad client is started with. @default what its introduction and this image say */
   readonly client?: NodeInput;
-  /** Its Nomad client's host volumes and `meta`. */
-  readonly offers?: Pick<NodeInput, "hostVolumes" | "meta">;
+  /** Its Nomad client's host volumes, `meta` and `max_kill_timeout`. */
+  readonly offers?: Pick<NodeInput, "hostVolumes" | "meta" | "maxKillTimeoutSeconds">;
   /** Runs at each boot, and again until it succeeds. @returns the line for the console if it fails. */
   readonly install?: (instanceId: string) => string | undefined;
+  /**
+   * Mounts its kept volumes, after Consul's start and any time as a standby, and again until it succeeds.
+   * @returns the line for the console if it fails.
+   */
+  readonly mount?: (instanceId: string) => string | undefined;
   /** Whether it runs watch-servers.sh, as the clients of a cluster that Drover creates do. @default false */
   readonly watchesServers?: boolean;
   /** Whether it has Drover's probe. @default `hasProbes` of the cluster */

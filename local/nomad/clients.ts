@@ -412,7 +412,9 @@ export class Clients {
     const hasDelay = allocation.job.tasks.some(
       ({ shutdownDelaySeconds }) => shutdownDelaySeconds > 0,
     );
-    const events = this.#running.has(allocation) ? stopped(hasDelay) : [];
+    const { tasks, stopTakesSeconds } = allocation.job;
+    const isKilled = tasks.some((it) => stopTakesSeconds > Math.min(it.killTimeoutSeconds, limit));
+    const events = this.#running.has(allocation) ? stopped(hasDelay, isKilled) : [];
     this.#state.clock.in(PICKUP_SECONDS + seconds, () =>
       this.#end(allocation, "complete", ...events),
     );

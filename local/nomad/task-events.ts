@@ -26,7 +26,8 @@ export function restarting(delaySeconds: number): NewEvent {
 }
 
 /** The events of a task that Nomad stops. Its exit code is the signal's. */
-export function stopped(hasShutdownDelay: boolean): NewEvent[] {
+export function stopped(hasShutdownDelay: boolean, isKilled = false): NewEvent[] {
+  const signal = isKilled ? 9 : 2;
   const delay = {
     type: "Waiting for shutdown delay",
     message: "Waiting for shutdown_delay before killing the task.",
@@ -34,7 +35,11 @@ export function stopped(hasShutdownDelay: boolean): NewEvent[] {
   return [
     { type: "Killing", message: "Sent interrupt. Waiting 5s before force killing" },
     ...(hasShutdownDelay ? [delay] : []),
-    { type: "Terminated", message: "Exit Code: 130, Signal: 2", details: { exit_code: "130" } },
+    {
+      type: "Terminated",
+      message: `Exit Code: ${128 + signal}, Signal: ${signal}`,
+      details: { exit_code: `${128 + signal}` },
+    },
     { type: "Killed", message: "Task successfully killed" },
   ];
 }

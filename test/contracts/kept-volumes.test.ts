@@ -92,6 +92,15 @@ it.each([
   ).toHaveLength(count);
 });
 
+it.each([
+  [{}, 300],
+  [{ drain: { timeoutSeconds: 200 } }, 100],
+  [{ drain: { maxKillTimeoutSeconds: 20 } }, 20],
+  [{ zone: undefined, ...volume({ keep: false }) }, 30],
+])("a task in a pool with %j may take %i s to stop", (change, seconds) => {
+  expect(configOf(change).cluster.pools[0].drain.maxKillTimeoutSeconds).toBe(seconds);
+});
+
 it.each([false, true])(
   "the kept pool of drover init lies in a zone of the account (production: %s)",
   (production) => {

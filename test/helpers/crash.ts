@@ -21,6 +21,8 @@ export class Crashes {
   calls = 0;
   /** How many invocations have died. */
   deaths = 0;
+  /** Chooses more calls to die after, by their names. */
+  diesAfter = (_name: string): boolean => false;
 
   /** @param after numbers of port calls, from 1 up. */
   constructor(...after: readonly number[]) {
@@ -38,12 +40,12 @@ export class Crashes {
   }
 
   /** Around each call that leaves the function. */
-  readonly around: AroundCall = async (carryOut) => {
+  readonly around: AroundCall = async (carryOut, _args, name = "") => {
     const invocation = this.#invocation.getStore();
     if (!invocation) throw new Error("a port was called outside of an invocation");
     if (invocation.dead && !this.#lastCall.getStore()) throw new Crash();
     this.calls += 1;
-    const isLast = this.#after.has(this.calls);
+    const isLast = this.#after.has(this.calls) || this.diesAfter(name);
     if (isLast) {
       invocation.dead = true;
       this.deaths += 1;

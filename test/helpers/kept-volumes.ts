@@ -3,7 +3,7 @@ import { keptVolumesOf } from "../../core/contracts/config/volumes.ts";
 import { KEPT_VOLUME_FAILURE } from "../../core/contracts/stored/local-data.ts";
 import type { ServerCluster } from "../../local/servers/cluster.ts";
 
-/** A pool's kept EBS volume, and what infra/machines/mount-volumes.sh does with it. */
+/** A pool's kept EBS volume, and what infra/machines/mount-kept-volumes.sh does with it. */
 export class KeptDisk {
   /** EC2 releases a volume only when this instance is terminated. */
   holder: string | undefined;

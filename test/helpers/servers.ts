@@ -24,7 +24,7 @@ export class Servers extends ServerCluster {
     const around: AroundCall = (carryOut, [request] = [], name = "") =>
       /^(Describe|Get|List|Query)/.test(name) || Object(request).method === "GET"
         ? carryOut()
-        : crashes.around(carryOut);
+        : crashes.around(carryOut, [request], name);
     super(clock, {
       ...options,
       invoke: crashes.invoke,

@@ -4,7 +4,7 @@ import { describe } from "../../cli/init-file.ts";
 import { introductionsPath, nomadDatacenter } from "../../core/contracts/config/cluster.ts";
 import { functionsOf } from "../../core/contracts/config/index.ts";
 import { nodePoolOf } from "../../core/contracts/config/pools.ts";
-import { keptMountsOf } from "../../core/contracts/config/volumes.ts";
+import { keptMountsOf, SIZE_WITH_STANDBY } from "../../core/contracts/config/volumes.ts";
 import type { MetricName } from "../../core/contracts/names.ts";
 import { KEPT_MOUNTS_META } from "../../core/contracts/stored/local-data.ts";
 import type { AlarmName } from "../../infra/constructs/alarm-table.ts";
@@ -111,16 +111,18 @@ export function setPoolImage(world: ServerCluster, pool: string, image: MachineI
   const { config, machines } = world;
   const written = config.cluster.pools.find((each) => each.name === pool);
   const kept = keptMountsOf(written);
+  const disk = keptDiskOf(world, pool);
   machines.setImage(`${config.name}-${pool}`, {
     introductionPath: introductionsPath(config.name),
     datacenter: nomadDatacenter(config, written),
     nodePool: nodePoolOf(written),
     watchesServers: true,
     offers: {
+      maxKillTimeoutSeconds: written.drain.maxKillTimeoutSeconds,
       hostVolumes: written.volumes.map(({ name }) => name),
       meta: { ...written.meta, ...(kept && { [KEPT_MOUNTS_META]: JSON.stringify(kept) }) },
     },
-    install: (id) => keptDiskOf(world, pool)?.mount(id),
+    ...(disk && { mount: (id) => disk.mount(id) }),
     ...image,
   });
 }
@@ -131,7 +133,8 @@ export function createPools({ config, aws, group }: ServerCluster): void {
     const { launchTemplate } = aws.autoScaling.createGroup({
       ...{ name: `${config.name}-${name}`, zones: zone ? [config.region + zone] : group.zones },
       // Only a pool with a kept volume has a zone.
-      ...{ minSize, maxSize, desiredCapacity: minSize, launchesFirst: !zone },
+      ...{ minSize, desiredCapacity: minSize, launchesFirst: !zone },
+      maxSize: zone ? SIZE_WITH_STANDBY : maxSize,
       template: { spot: spotPercent === 100 },
       hooks: [LAUNCH_HOOK, TERMINATE_HOOK],
     });

@@ -87,6 +87,16 @@ function newMachine(files: readonly string[]) {
           ...environment,
         },
       }),
+    path,
+    /** Runs a script that the installation has left. */
+    run: (script: string, ...args: string[]) =>
+      spawnSync(path("root/usr/local/sbin", script), args, {
+        encoding: "utf8",
+        env: {
+          ...{ PATH: `${path("bin")}:/usr/local/bin:/usr/bin:/bin`, ROOT: path("root") },
+          ...{ ATTACH_SECONDS: "0", POLL_SECONDS: "0.1", RETRY_SECONDS: "0.1" },
+        },
+      }),
     /** Has the list name another checksum for a program. */
     repin(program: string) {
       const lines = sums.map((line) =>
@@ -193,7 +203,10 @@ describe("a kept volume", () => {
     }))
       machine.play(name, script);
     machine.play("chmod", 'exec /bin/chmod "$@"');
-    const result = machine.install(["/drover/blue/nodes", "vol-1"], { ATTACH_SECONDS: "0" });
+    machine.write("machine/nomad.json", '{"client": {"max_kill_timeout": "300s"}}');
+    expect(machine.install(["/drover/blue/nodes", "vol-1"])).toMatchObject({ status: 0 });
+    expect(machine.calls()).not.toContain("aws ec2");
+    const result = machine.run("drover-mount-kept-volumes");
     const steps = /^(aws ec2 (attach|create|detach)\S+|mkfs\S+|mount(?= )|chmod 1777|xfs_\w+)/gm;
     return { ...result, machine, steps: machine.calls().match(steps) ?? [] };
   }
@@ -214,8 +227,48 @@ describe("a kept volume", () => {
       `${DEVICE} /srv/db xfs noatime,nodev,nosuid,nofail 0 0\n`,
     );
     expect(machine.read("etc/systemd/system/nomad.service.d/vol-1.conf")).toContain(
-      "RequiresMountsFor=/srv/db",
+      "RequiresMountsFor=/srv/db\nAssertPathIsMountPoint=/srv/db",
     );
+  });
+
+  it("gives its containers the client's kill timeout at a reboot", () => {
+    const { machine } = install({});
+    expect(machine.read("etc/systemd/system/drover-containers.service")).toMatch(
+      /stop_containers 300\n.*TimeoutStopSec=360/s,
+    );
+    machine.play("systemctl", "exit 3");
+    machine.play("docker", '[ $1 != ps ] || printf "db /alloc,/srv/db\\nweb /alloc\\npause\\n"');
+    expect(machine.run("drover-prepare-client", "stop_containers", "300").status).toBe(0);
+    expect(
+      machine
+        .calls()
+        .match(/^docker stop.*/gm)
+        .sort(),
+    ).toEqual(["docker stop -t 10 web pause", "docker stop -t 300 db"]);
+  });
+
+  it.each([
+    [
+      "reports its pulls, with each name as one argument",
+      "",
+      '{"failed":{"image":"a b;$(c)","error":"no such"},"pulled":["db:1"]}',
+    ],
+    ["takes over although a pull hangs", "while [ -e $ROOT ]; do sleep 0.1; done", '{"pulled":[]}'],
+  ])("has a standby that %s", (_, hang, report) => {
+    const { machine } = install({});
+    machine.write("root/var/lib/drover/machine", "i-own eu-central-1 /nodes consul nomad\n");
+    machine.write("root/work/introduction", '{"standby": {"images": ["db:1", "a b;$(c)"]}}');
+    machine.write("bin/jq", '#!/bin/sh\nPATH=/usr/local/bin:/usr/bin exec jq "$@"');
+    machine.play(
+      "docker",
+      `[ $3 = pull ] || exit 1\n${hang}\n[ "$6" = db:1 ] || ! echo "no {{such}}"`,
+    );
+    machine.play(
+      "aws",
+      `[ $2 = put-parameter ] || { grep -qF '${report}' $ROOT/../calls && echo {}; }`,
+    );
+    expect(machine.run("drover-stand-by", machine.path("root/work/introduction")).status).toBe(0);
+    expect(machine.read("work/introduction")).toBe("{}\n");
   });
 
   it.each([
@@ -265,7 +318,7 @@ describe("a kept volume", () => {
     expect([status, line.startsWith(KEPT_VOLUME_FAILURE)], stderr).toEqual([1, true]);
     expect(line).toContain(text);
     expect(steps).not.toContain("mkfs.xfs");
-    expect(machine.calls()).not.toMatch(/enable.*(drover-join|nomad)/);
+    expect(machine.calls()).not.toMatch(/enable.*nomad/);
   });
 });
 

@@ -7,7 +7,7 @@ import { REPOSITORY } from "../e2e/machinery/processes.ts";
 import { resources } from "./aws/assembly.ts";
 import { imageOf } from "./aws/volumes.ts";
 import { cutPower } from "./hosts/hosts.ts";
-import { FOLDER, MACHINE_LOGS } from "./settings.ts";
+import { FOLDER, HUB, MACHINE_LOGS } from "./settings.ts";
 import {
   allocationOf,
   api,
@@ -96,6 +96,25 @@ test("a job with a volume on two nodes is warned of, and the manual copies its d
   expect(await fromManual("sha256sum")).toContain("The copy is complete.");
   expect(await on(nodes[0], "stat -c '%s %u' /srv/notes/large")).toBe("20000000 70");
 });
+
+for (const [part, what, why] of [
+  ["registry", "a registry that is away", /can't pull \S+shop:1/],
+  ["boot", "an image that does not boot", /did not come up/],
+] as const) {
+  stepUnderOrders(`${what} costs no order and no downtime`, async () => {
+    const { ID, TaskStates } = await allocationOf("database");
+    await fetch(`http://${HUB}/break/${part}`);
+    await deploy("database", "new");
+    await expect(roll("database")).rejects.toThrow(why);
+    await fetch(`http://${HUB}/break/nothing`);
+    await until(async () =>
+      expect(await members("database")).toMatchObject([
+        { InstanceId: nodes.at(-1), ProtectedFromScaleIn: false },
+      ]),
+    );
+    expect(await allocationOf("database")).toMatchObject({ ID, TaskStates });
+  });
+}
 
 stepUnderOrders(
   "a roll replaces the node, and every confirmed order is there",

@@ -58,6 +58,8 @@ const environment = {
   [ENVIRONMENT.bus]: resources("Events::EventBus")[0].Name,
 };
 Object.assign(process.env, environment);
+/** What a story has broken: `registry`, or the `boot` of new hosts. */
+let broken = "nothing";
 
 await Promise.all([serveNetwork(), startLogs()]);
 await createNodeTable(new DynamoDBClient(), environment[ENVIRONMENT.table]);
@@ -100,6 +102,10 @@ async function serveNetwork(): Promise<void> {
       aws.ec2.interruptSpot(basename(url));
       return { body: "" };
     }
+    if (url.startsWith("/break/")) {
+      broken = basename(url);
+      return { body: "" };
+    }
     const [, group, age] = /^\/deploy\/(.+)\/(old|new)$/.exec(url) ?? [];
     if (group) {
       deployVersions(aws.autoScaling.group(group), versionsUnderTest(age as "old" | "new"));
@@ -107,7 +113,8 @@ async function serveNetwork(): Promise<void> {
     }
     if (isForS3(request)) return answerS3(aws, request);
     if (isForLogs(request)) return answerLogs(request);
-    if (url.startsWith("/v2/")) return answerPull(request);
+    if (url.startsWith("/v2/"))
+      return broken === "registry" ? { status: 503, body: "" } : answerPull(request);
     if (/^\/(latest|cli)\b/.test(url)) return answerInstance(aws, name, request);
     return answerApi(aws, request);
   });
@@ -144,7 +151,7 @@ function connectHosts(): void {
     const { id, state, tags, privateIpAddress } = instance;
     const group = tags[GROUP_TAG] ?? "";
     console.log(new Date(), id, group, privateIpAddress, state);
-    if (state === "running") void runHost(aws, instance, userDataOf(group));
+    if (state === "running" && broken !== "boot") void runHost(aws, instance, userDataOf(group));
     if (state === "shutting-down") void cutPower(id);
   });
   aws.runCommand.execute = ({ instanceId, documentName, parameters }) => {
@@ -176,11 +183,14 @@ function createGroups(): void {
     },
   });
   for (const group of resources("AutoScaling::AutoScalingGroup")) {
+    const isKept = group.InstanceMaintenancePolicy?.MinHealthyPercentage === 0;
     aws.autoScaling.createGroup({
       name: group.AutoScalingGroupName,
       minSize: Number(group.MinSize),
       maxSize: Number(group.MaxSize),
-      desiredCapacity: Number(group.DesiredCapacity ?? Math.min(2 * group.MinSize, group.MaxSize)),
+      desiredCapacity: Number(
+        group.DesiredCapacity ?? (isKept ? 1 : Math.min(2 * group.MinSize, group.MaxSize)),
+      ),
       launchesFirst: group.InstanceMaintenancePolicy?.MinHealthyPercentage === 100,
       template: templateOf(group),
       hooks: group.LifecycleHookSpecificationList.map((hook) => ({

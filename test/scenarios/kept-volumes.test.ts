@@ -159,15 +159,6 @@ describe("the node is replaced, and the job returns to its disk", () => {
     });
     expect(nomad.serving("db")).toHaveLength(2);
   });
-
-  it("unless the group launches first: then the replacement waits for the disk in vain", async () => {
-    const { world, aws, nomad, clock, id } = await deployed();
-    world.pool("db").launchesFirst = true;
-    aws.ec2.schedule(id, { code: "instance-retirement", notBefore: addSeconds(clock.now(), 1e6) });
-    await clock.advance(1_200);
-    expect(nomad.serving("db")).toEqual([]);
-    expect(world.history().join("\n")).toContain(`is still attached to ${id}`);
-  });
 });
 
 describe("a voluntary drain does not begin", () => {

@@ -81,3 +81,21 @@ it("a kept volume is retained, encrypted and backed up, and its group ends an in
     ["production-database", 1, 0],
   ]);
 });
+
+it("the group has room for a standby, and only there may a drain change the size", async () => {
+  const groups = ofType("AutoScaling::AutoScalingGroup").map(({ Properties }) => Properties);
+  expect(groups.find((each) => each.AutoScalingGroupName === "production-database")).toMatchObject({
+    MinSize: "1",
+    MaxSize: "2",
+    TerminationPolicies: ["NewestInstance"],
+  });
+  const drain = roles.find(({ title }) => /drain-?client/i.test(title));
+  const resize = (group: string) =>
+    decide(
+      drain,
+      "autoscaling:SetDesiredCapacity",
+      `arn:aws:autoscaling:${config.region}:${config.account}:autoScalingGroup:1:autoScalingGroupName/${group}`,
+    );
+  expect(await resize("production-database")).toBe("allowed");
+  expect(await resize("production-default")).toBe("denied");
+});

@@ -12,7 +12,8 @@ npm run simulate -- --life FILE --days N   plays the life of the cluster in a fi
 --no-servers and --no-clients leave out each seed's story about them, and --no-shorten the search for the shortest story.
 Every tenth seed has a story about a pool that follows its jobs. Every twentieth has one about convergence, with all
 functions and lasting faults, every fortieth one about deployments during cordons and moves, as many one about a site, and
-every fourth one about a rotation. --capacity, --convergence, --deployments, --sites and --rotation play only such stories, for every seed.`;
+every fourth one about a rotation. Every twentieth has one about a pool with a kept volume.
+--capacity, --convergence, --deployments, --sites, --kept and --rotation play only such stories, for every seed.`;
 
 // Set before anything reads them: the handlers' own logs and metrics are no part of a story.
 Object.assign(process.env, {
@@ -25,6 +26,7 @@ Math.random = () => 0.5;
 const { kindsOf, simulate, shorten, tellStory } = await import("./simulate.ts");
 const { simulateServers, SERVER_INVARIANTS } = await import("./servers.ts");
 const { simulateRotation, ROTATION_INVARIANTS } = await import("./rotations.ts");
+const { simulateKept, KEPT_INVARIANTS } = await import("./kept.ts");
 
 /** What a worker found: which invariants a seed breaks. */
 interface Found {
@@ -42,7 +44,14 @@ interface Seeds {
 }
 
 /** Each has a flag, and is named after an invariant that it breaks. */
-const OTHER_KINDS = ["capacity", "convergence", "deployments", "sites", "rotation"] as const;
+const OTHER_KINDS = [
+  "capacity",
+  "convergence",
+  "deployments",
+  "sites",
+  "rotation",
+  "kept",
+] as const;
 
 if (isMainThread) process.exit((await main()) ? 0 : 1);
 else await work(workerData as Seeds);
@@ -63,6 +72,7 @@ async function main(): Promise<boolean> {
     deployments: { ...on, default: false },
     sites: { ...on, default: false },
     rotation: { ...on, default: false },
+    kept: { ...on, default: false },
     life: { type: "string" },
     days: number,
     story: { ...on, default: false },
@@ -99,6 +109,8 @@ async function main(): Promise<boolean> {
       await tellWhole(simulateServers, first);
     else if (Object.values<string>(ROTATION_INVARIANTS).includes(invariant))
       await tellWhole(simulateRotation, first);
+    else if (Object.values<string>(KEPT_INVARIANTS).includes(invariant))
+      await tellWhole(simulateKept, first);
     else if (values.shorten)
       tell(await shorten(first, invariant.replace(` (${kind})`, ""), kind), false);
     console.log(`The whole story: npm run simulate -- --seed ${first}${only ? ` --${only}` : ""}`);
@@ -127,7 +139,7 @@ async function live(
 }
 
 function kindsToPlay(seed: number, which: Pick<Seeds, "clients" | "only">): readonly StoryKind[] {
-  if (!which.clients || which.only === "rotation") return [];
+  if (!which.clients || which.only === "rotation" || which.only === "kept") return [];
   return which.only ? [which.only] : kindsOf(seed);
 }
 
@@ -138,13 +150,18 @@ function tell(played: Played, withJournal: boolean): boolean {
 
 type ShortStory = typeof simulateServers;
 
-/** A seed's stories that are not about clients. They need no shortening. */
+/** A seed's stories that have worlds of their own. They need no shortening. */
 function shortStories(
   seed: number,
   { servers, only }: Pick<Seeds, "servers" | "only">,
 ): ShortStory[] {
   const hasRotation = only ? only === "rotation" : seed % 4 === 0;
-  return [...(servers ? [simulateServers] : []), ...(hasRotation ? [simulateRotation] : [])];
+  const hasKept = only ? only === "kept" : seed % 20 === 3;
+  return [
+    ...(servers ? [simulateServers] : []),
+    ...(hasRotation ? [simulateRotation] : []),
+    ...(hasKept ? [simulateKept] : []),
+  ];
 }
 
 async function tellWhole(story: ShortStory, seed: number): Promise<boolean> {

@@ -66,6 +66,10 @@ function judgeAddedPool(pool: Pool, edit: Edit): Effect {
         : ` It lacks a node class, datacenter, meta value, host network, volume or Docker option of ${peer.name}, which jobs may need.`,
     ),
     pool.docker.privileged || pool.docker.hostPaths ? ROOT_ACCESS : "",
+    keptVolumesOf(pool).length > 0 &&
+    replacementsOf(pool, after).some((each) => keptVolumesOf(each).length === 0)
+      ? " It shares its node pool, so other jobs can take the capacity that the job on its kept volume needs: leave out `nodePool`."
+      : "",
     dropped(drivers, ["docker"]) &&
       ` Its instances join only if these task drivers are healthy: ${dropped(drivers, ["docker"])}.`,
     smokeJob ? ` Its instances join only if the job ${smokeJob.id} succeeds.` : "",

@@ -22,17 +22,18 @@ const Mount = z.object({
 });
 
 /** The part of a Docker or Podman task's `config` that mounts something. */
-export const MountConfig = z
-  .object({
-    volumes: lenientList(z.string()),
-    volume_driver: z.string().catch(""),
-    mount: lenientList(Mount),
-    mounts: lenientList(Mount),
-  })
-  .nullish();
+export const MountConfig = z.object({
+  volumes: lenientList(z.string()),
+  volume_driver: z.string().catch(""),
+  mount: lenientList(Mount),
+  mounts: lenientList(Mount),
+});
 
 /** What a container writes outside of its allocation, such as "host path /srv/notes" or "Docker volume db". */
-export function writableMounts(driver: string, config: z.infer<typeof MountConfig>): string[] {
+export function writableMounts(
+  driver: string,
+  config: z.infer<typeof MountConfig> | null | undefined,
+): string[] {
   if (!config || (driver !== "docker" && driver !== "podman")) return [];
   // Without `volume_driver`, Docker's driver treats a bare name as a path in the task's directory.
   const hasNamedVolumes = driver === "podman" || config.volume_driver !== "";

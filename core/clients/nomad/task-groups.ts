@@ -12,6 +12,7 @@ import {
 } from "../../cluster/ports/workloads.ts";
 import { SingleReplica } from "../../contracts/config/disruption.ts";
 import { encodeMount } from "../../contracts/stored/local-data.ts";
+import { ImageConfig, imagesOf } from "./images.ts";
 import { MountConfig, writableMounts } from "./local-data.ts";
 import { Texts } from "./nodes.ts";
 
@@ -70,7 +71,7 @@ const Nanoseconds = z.number().nullish();
 
 const Task = z.object({
   Driver: Text,
-  Config: MountConfig,
+  Config: MountConfig.extend(ImageConfig.shape).nullish(),
   VolumeMounts: listOf(z.object({ Volume: Text, ReadOnly: Flag })),
   KillTimeout: Nanoseconds,
   ShutdownDelay: Nanoseconds,
@@ -240,11 +241,12 @@ export function groupOf(
     ...[job, group, ...tasks].flatMap((each) => each.Affinities),
     ...spreads.flatMap((each) => targetsOf(each, group.Count)),
   ];
+  const outline = outlineOf(group, job.Meta);
   return {
     namespace,
     jobId,
     name: group.Name,
-    ...outlineOf(group, job.Meta),
+    ...outline,
     maxCount: group.Scaling?.Max ?? Number.POSITIVE_INFINITY,
     ...(group.Scaling?.Enabled && group.Scaling.Policy.length > 0 && { isAutoscaled: true }),
     ...(Boolean(
@@ -279,6 +281,9 @@ export function groupOf(
         ? "group"
         : undefined,
     drivers: tasks.flatMap(({ Driver }) => Driver || []),
+    ...(outline.localData.length > 0 && {
+      images: tasks.flatMap(({ Driver, Config }) => imagesOf(Driver, Config)),
+    }),
     volumes: group.Volumes.map(([, volume]) => ({
       type: volume.Type || "host",
       source: volume.Source,

@@ -60,7 +60,18 @@ export function outcomeOf(body: WithTasks): TaskOutcome {
     ...(crashes.length > 0 && { crashes }),
     ...(status.isMigrating && status.nextId && { movedTo: status.nextId }),
     ...(state === "ended" && body.ClientStatus === "pending" && { isStopPending: true }),
+    ...(tasks.some(wasKilled) && { wasKilled: true }),
   };
+}
+
+/** The exit code after SIGKILL. Nomad's event "Killed" also follows a clean stop. */
+const KILLED = "137";
+
+function wasKilled({ Events }: TaskState): boolean {
+  const stop = Events?.findLastIndex(({ Type }) => Type === "Killing") ?? -1;
+  return (
+    stop >= 0 && (Events ?? []).slice(stop).some(({ Details }) => Details?.exit_code === KILLED)
+  );
 }
 
 function stateOf({ ClientStatus, DesiredStatus }: WithTasks): TaskOutcome["state"] {

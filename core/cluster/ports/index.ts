@@ -10,6 +10,7 @@ import type { TrialStage } from "../../contracts/stored/run-item.ts";
 import type { ServerHealth } from "../../contracts/stored/server-health.ts";
 import type { ServicesItem } from "../../contracts/stored/services.ts";
 import type { Clock, Journal, Metrics, Records, Ticks } from "../../engine/ports/index.ts";
+import type { GroupSizes } from "../group-size.ts";
 import type {
   AutoScaling,
   ClusterKeys,
@@ -44,6 +45,8 @@ export interface Ports {
   readonly clusterKeys?: ClusterKeys | undefined;
   readonly servers: Servers;
   readonly autoScaling: AutoScaling;
+  /** Only drain-client uses it, and only for pools with kept volumes. */
+  readonly sizes: GroupSizes;
   readonly compute: Compute;
   readonly snapshots: FinalSnapshots;
   readonly commands: Commands;

@@ -52,6 +52,8 @@ export interface TaskOutcome extends JobRef, Judged {
   readonly pending?: PendingStart | undefined;
   /** Nomad told the allocation to stop at `changedAt`, and it is still pending. A hung start can't be stopped. */
   readonly isStopPending?: true;
+  /** A task did not stop within its kill timeout. */
+  readonly wasKilled?: true;
 }
 
 /** Reads allocations with their task events, including terminal allocations that Nomad still keeps. Probes are left out. */

@@ -70,6 +70,15 @@ export interface TaskGroupOutline {
   };
 }
 
+/** The container image of a Docker task, as the job names it. */
+export interface TaskImage {
+  readonly name: string;
+  /** A machine can pull it without Nomad. */
+  readonly isPullable: boolean;
+  /** Why the task may fail to start although a machine has pulled all that it can. */
+  readonly caveat?: string;
+}
+
 /** A task group, with what it inherits from its job and what its tasks add. */
 export interface TaskGroup extends JobRef, TaskGroupOutline {
   readonly name: string;
@@ -115,6 +124,8 @@ export interface TaskGroup extends JobRef, TaskGroupOutline {
   readonly distinctHosts: "job" | "group" | undefined;
   readonly distinctProperties: readonly DistinctProperty[];
   readonly drivers: readonly string[];
+  /** Only for a task group with `localData`. */
+  readonly images?: readonly TaskImage[];
   readonly volumes: readonly Volume[];
   /** By id. Volumes that were not read are left out. An allocation's `outline` has none. */
   readonly csiVolumes?: ReadonlyMap<string, CsiVolume | "missing">;

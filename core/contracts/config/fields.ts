@@ -91,6 +91,8 @@ export function withAliases<
 >(
   section: Section,
   aliases: Aliases,
+  /** Adds the defaults that depend on other fields, before validation. */
+  withDefaults = (fields: Record<string, unknown>): Record<string, unknown> => fields,
 ): z.ZodType<z.output<Section>, Aliased<z.input<Section>, Aliases>> {
   const pairs = Object.entries(aliases);
   // Declared only for the JSON schema: `rename` removes the aliases before validation.
@@ -110,7 +112,7 @@ export function withAliases<
       renamed[field] = renamed[alias];
       delete renamed[alias];
     }
-    return renamed;
+    return withDefaults(renamed);
   };
   const schema: z.ZodType = z.preprocess(rename, section.extend(Object.fromEntries(declared)));
   return schema as z.ZodType<z.output<Section>, Aliased<z.input<Section>, Aliases>>;

@@ -199,7 +199,7 @@ export const DrainPolicy = z.strictObject({
   maxKillTimeoutSeconds: seconds(1, 86_400)
     .default(30)
     .describe(
-      "The clients' `max_kill_timeout`, which Nomad does not report. Drover reserves no more for a task.",
+      "The clients' `max_kill_timeout`, which Nomad does not report. Drover reserves no more for a task. A pool with a kept volume has [a higher default](../tasks/database.md#give-it-time-to-stop).",
     ),
   nomadOutage: z
     .enum(["complete", "hold"])

@@ -173,8 +173,25 @@ const Fields = z.strictObject({
 
 const ALIASES = { min: "minSize", least: "minSize", max: "maxSize", most: "maxSize" } as const;
 
+/** How long a task on a kept volume may take to stop by default. A database writes its memory out first. */
+const KEPT_KILL_SECONDS = 300;
+
+const KeptPool = z.object({
+  volumes: Volumes.refine((volumes) => keptVolumesOf({ volumes }).length > 0),
+  drain: Group.shape.drain,
+});
+
+/** Raises the default of `drain.maxKillTimeoutSeconds` in a pool with a kept volume, to at most half of the drain's timeout. */
+function withKeptDefaults(pool: Record<string, unknown>): Record<string, unknown> {
+  const { drain } = KeptPool.safeParse(pool).data ?? {};
+  if (!drain) return pool;
+  const wanted = Math.min(KEPT_KILL_SECONDS, Math.floor(drain.timeoutSeconds / 2));
+  const maxKillTimeoutSeconds = Math.max(drain.maxKillTimeoutSeconds, wanted);
+  return { ...pool, drain: { maxKillTimeoutSeconds, ...(pool.drain as object | undefined) } };
+}
+
 /** An Auto Scaling group of Nomad clients in a cluster that Drover creates. */
-export const Pool = withAliases(Fields, ALIASES).superRefine((pool, context) => {
+export const Pool = withAliases(Fields, ALIASES, withKeptDefaults).superRefine((pool, context) => {
   const refuse = (field: keyof typeof pool, message: string) =>
     context.addIssue({ code: "custom", path: [field], message });
   if (pool.minSize > pool.maxSize) refuse("maxSize", "must not be less than `minSize`");

@@ -6,6 +6,24 @@ import { HostVolumeName } from "./host-volumes.ts";
 /** The default of `backupDays`: how long AWS Backup retains the daily snapshots of a kept volume. */
 export const DEFAULT_BACKUP_DAYS = 14;
 
+/** The maximum size of a kept pool's Auto Scaling group: its node, and the standby that is about to replace it. */
+export const SIZE_WITH_STANDBY = 2;
+
+/** False for a group that release 0.7.0 has deployed, whose machines can't stand by. */
+export function allowsStandby({ maxSize = 0 }: { readonly maxSize?: number }): boolean {
+  return maxSize >= SIZE_WITH_STANDBY;
+}
+
+/** A size of a group without its standby, which is neither capacity nor a missing node. */
+export function withoutStandby(
+  { groups }: { readonly groups: readonly { name: string; keptMounts?: unknown }[] },
+  group: string | undefined,
+  size: number,
+): number {
+  const isKept = groups.some(({ name, keptMounts }) => keptMounts && name === group);
+  return isKept && size === SIZE_WITH_STANDBY ? 1 : size;
+}
+
 /** A mount on, in or above one of these would hide files of the system, of the agents or of other volumes. */
 const RESERVED_PATHS = [
   ..."bin boot dev etc lib lib64 proc root run sbin sys tmp usr srv/volumes".split(" "),

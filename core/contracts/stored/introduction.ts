@@ -26,6 +26,11 @@ export const IntroductionParameter = z.object({
         .optional(),
     })
     .optional(),
+  /**
+   * Another instance still has the pool's kept volumes. The machine starts only Consul, pulls these images, and waits for its
+   * next introduction.
+   */
+  standby: z.object({ images: z.array(z.string()).readonly() }).optional(),
   /** For `auth/<mount>/login` of Vault, after `sys/wrapping/unwrap`. */
   vault: z
     .object({
@@ -51,6 +56,11 @@ export const IntroductionReport = z.union([
   z.object({ vaultTokenAccessor: z.string().min(1) }),
   /** The instance could not unwrap its secret id, or the creation path was wrong: somebody else unwrapped it first. */
   z.object({ intercepted: z.string() }),
+  /** A standby is installed, and has these images. */
+  z.object({
+    pulled: z.array(z.string()),
+    failed: z.object({ image: z.string(), error: z.string() }).optional(),
+  }),
 ]);
 export type IntroductionReport = z.infer<typeof IntroductionReport>;
 

@@ -40,11 +40,11 @@ export function parseKeptMounts(text = "[]"): readonly string[] {
 export const KEPT_VOLUME_TAGS = {
   /** Its value is `keptVolumeKey`. */
   key: "drover:kept-volume",
-  /** infra/machines/mount-volumes.sh sets this tag, and never formats a volume that has it. */
+  /** infra/machines/mount-kept-volumes.sh sets this tag, and never formats a volume that has it. */
   formatted: "drover:formatted",
 } as const;
 
-/** How mount-volumes.sh begins a line on the console when it can't attach or mount a kept volume. */
+/** How mount-kept-volumes.sh begins a line on the console when it can't attach or mount a kept volume. */
 export const KEPT_VOLUME_FAILURE = "drover: kept volume ";
 
 /** The data that a task group has written on an instance. */

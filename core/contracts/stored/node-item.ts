@@ -2,10 +2,11 @@ import * as z from "zod";
 import { AnnouncedNode } from "../events/event-schemas.ts";
 import { REASONS, type Reason, URGENCY } from "../events/events.ts";
 import { Request } from "../events/messages.ts";
-import { GroupName, NodeId, NomadNodeId } from "../ids.ts";
+import { GroupName, InstanceId, NodeId, NomadNodeId } from "../ids.ts";
 import { lifecycleOf } from "../lifecycle.ts";
 import { ALL_FLOWS } from "../names.ts";
 import { Instant } from "../util/time.ts";
+import { Protection } from "./capacity.ts";
 import { PRODUCTS } from "./snapshots.ts";
 import { CODES, WorkItem } from "./table.ts";
 
@@ -120,6 +121,8 @@ const JoinItem = z.object({
   lateSince: Instant.optional(),
   /** When Drover stored the instance's introduction, the credentials with which it joins. */
   introduced: z.object({ at: Instant }).optional(),
+  /** The instance was introduced as a standby, with these images to pull. It has no token for Nomad until `introduced`. */
+  standby: z.object({ images: z.array(z.string()).readonly() }).optional(),
   /** A machine outside AWS has been told to fetch its introduction. */
   isWoken: z.boolean().optional(),
   /** A replacement server, which must join the existing servers and not bootstrap a cluster. */
@@ -266,6 +269,8 @@ const HarmItem = z.object({
    * 0.6.0 could not parse a new kind.
    */
   isHung: z.boolean().optional(),
+  /** With an accepted `downtime`: a task was killed at its kill timeout. A flag for the same reason. */
+  isKilled: z.boolean().optional(),
 });
 
 /** A single-replica task group that is scaled to two replicas while it moves. Stored before the job is scaled. */
@@ -398,8 +403,27 @@ const ProgressItem = z.object({
   restarts: z.array(RestartItem).readonly().optional(),
   /** The task groups that the drain has stopped, and that have yet to return to the node's kept volumes. */
   keptGroups: z
-    .array(SurgeItem.pick({ namespace: true, jobId: true, group: true }).extend({ since: Instant }))
+    .array(
+      SurgeItem.pick({ namespace: true, jobId: true, group: true }).extend({
+        since: Instant,
+        /** Drover has reported that Nomad is not going to place it now. */
+        isReported: z.boolean().optional(),
+      }),
+    )
     .readonly()
+    .optional(),
+  /** The replacement that is launched before a node with a kept volume is drained. Stored before the group's size is raised. */
+  standby: z
+    .object({
+      since: Instant,
+      id: InstanceId.optional(),
+      /** The container images that it has to pull. */
+      images: z.array(z.string()).readonly(),
+      isReady: z.boolean().optional(),
+      /** It is no longer needed, and the group's size is being restored. */
+      isDropped: z.boolean().optional(),
+      protection: Protection.optional(),
+    })
     .optional(),
   /** The EBS snapshots of an instance with local data. */
   finalSnapshot: z

@@ -101,6 +101,11 @@ it("a second pool with a kept volume of the same name needs a confirmation", () 
   ]);
 });
 
+it("a kept pool is warned of only if it shares its node pool", () => {
+  expect(planOf(withKept({ nodePool: "db" })).changes[0].effect).toContain("shares its node pool");
+  expect(planOf(withKept()).changes[0].effect).not.toContain("shares its node pool");
+});
+
 it("keep is refused for a volume that an instance already has", () => {
   const { changes } = compare(shop(set(UNKEPT)), shop(set(withKept())));
   expect(changes).toMatchObject([
