@@ -18,6 +18,11 @@ job "host-example" {
       attachment_mode = "file-system"
     }
 
+    # Only one node fits, so a long delay after crashes would only add downtime.
+    reschedule {
+      max_delay = "2m"
+    }
+
     task "writer" {
       driver = "docker"
 
