@@ -137,7 +137,8 @@ export class KeptCluster {
     if (group.desiredCapacity !== 1) return `the desired capacity is ${group.desiredCapacity}`;
     if (members.length !== 1) return `the group has ${members.length} instances`;
     if (members[0].protectedFromScaleIn) return "the instance is protected from scale-in";
-    if (!world.serving("db").includes(this.host)) return "the database has no eligible node";
+    if (!this.host || !world.serving("db").includes(this.host))
+      return "the database has no eligible node";
     const records = world.aws.ec2.list().flatMap(({ id }) => world.record(id) ?? []);
     const busy = records.find((each) => statusOf(each).isInDrain);
     return busy && `${busy.nodeId} is being drained`;

@@ -54,6 +54,7 @@ const FAULTS: Record<string, Happening> = {
   },
   "new machines do not boot": flawedMachines({ kind: "never-boots" }),
   "new machines lack Consul": flawedMachines({ kind: "no-consul" }),
+  "the registry is away": flawedMachines({ kind: "tasks-fail", how: "pull", jobs: ["db"] }),
   "the first volume is deployed again": (cluster) => cluster.deploy({}, cluster.firstDisk),
   "the node is released": ({ world, first }) => world.ask("Release Nodes", { nodes: [first] }),
   "the replacement is requested again": (cluster) => cluster.replace(),
