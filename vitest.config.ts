@@ -35,7 +35,7 @@ const LONG = [
 const OUTSIDE_GATE = [
   "test/cli/demo-stories.test.ts",
   "test/cli/plan/files.test.ts",
-  "test/{drain-client/kept-crash,scenarios/kept-standby,scenarios/kept-downtime,simulation/kept}.test.ts",
+  "test/{drain-client/kept-crash,scenarios/kept-standby,scenarios/kept-downtime,scenarios/kept-volume-is-watched,simulation/kept}.test.ts",
   "test/drain-client/{admissions-at-once,cancelled-maintenance,outage-at-the-deadline}.test.ts",
   "test/run-runbook/{patching,roll}.test.ts",
   "test/scenarios/{breakers-try-again,full-disk-beside-a-database,node-or-job,system-job-updates}.test.ts",

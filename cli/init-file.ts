@@ -214,7 +214,7 @@ function addPolicies(file: Document): void {
   file.setIn(["cluster", ...pool, "patching"], file.createAlias(patching));
 }
 
-const DATABASE_POOL_COMMENT = ` A pool for a database. Its disk outlives the instance, and has daily backups: "drover docs database".
+const DATABASE_POOL_COMMENT = ` A pool for a database. Its disk outlives the instance, and has hourly backups: "drover docs database".
  - name: database
    zone: ZONE
    instanceTypes: [t4g.medium]
@@ -222,7 +222,7 @@ const DATABASE_POOL_COMMENT = ` A pool for a database. Its disk outlives the ins
    maxSize: 1
    patching: *patching
    disruption: {singleReplica: auto}
-   volumes: [{name: database, gigabytes: 20, keep: true}]`;
+   volumes: [{name: database, gigabytes: 20, keep: true, backupHours: 1}]`;
 
 /** Sets a field of the section `cluster`, with a comment. */
 function setWithComment(

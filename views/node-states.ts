@@ -2,8 +2,10 @@ import { readScalingGroup } from "../core/clients/aws/auto-scaling.ts";
 import { nodesOf } from "../core/contracts/config/groups.ts";
 import { isInService, isTerminating, lifecycleOf } from "../core/contracts/lifecycle.ts";
 import { isFallback } from "../core/contracts/stored/node-item.ts";
+import { describeVolume } from "../core/data/kept-volumes.ts";
 import { conditionNamed } from "../core/health/conditions.ts";
 import { type NodeStatus, statusOf } from "../core/nodes/status.ts";
+import { volumesOn } from "./kept-volumes.ts";
 import { type ComparedNode, compareNodes, consulText, hasActiveOperation } from "./nodes.ts";
 import type { Answer } from "./sources/answer.ts";
 import type { Cluster } from "./sources/watch.ts";
@@ -17,7 +19,7 @@ export interface DescribedNode extends ComparedNode {
 
 /** All nodes, compared as in `drover nodes`. A source's stale data is still shown, but causes no disagreement. */
 export function describeNodes(cluster: Cluster): DescribedNode[] {
-  const { groups, nomad, consul, outdated, work } = cluster.sources;
+  const { groups, nomad, consul, outdated, work, control } = cluster.sources;
   const members = (groups.value ?? [])
     .map(readScalingGroup)
     .flatMap(({ name, members }) =>
@@ -46,6 +48,7 @@ export function describeNodes(cluster: Cluster): DescribedNode[] {
     const disagreements = (freshDisagreements.get(id) ?? []).filter(
       ({ kind }) => isListed || !kind.endsWith("-without-instance"),
     );
+    const volumes = volumesOn(id, control.fresh?.sweep, new Date());
     const view = {
       id,
       nomadId: row.nomad[0]?.id.slice(0, 8),
@@ -55,6 +58,7 @@ export function describeNodes(cluster: Cluster): DescribedNode[] {
       consul: consul.fresh && row.consul.map(consulText).join(", "),
       isOutdated: outdated.value?.has(id) ?? false,
       contradictions: disagreements.map(({ text }) => text),
+      ...(volumes[0] && { volumes: volumes.map(({ name, usage }) => describeVolume(name, usage)) }),
       work: record && hasActiveOperation(record) ? operationProgressOf(record) : undefined,
     };
     return { ...row, disagreements, view };

@@ -29,6 +29,8 @@ export interface NodeView {
   readonly consul?: string;
   readonly isOutdated: boolean;
   readonly contradictions: readonly string[];
+  /** The usage of its kept volumes. */
+  readonly volumes?: readonly string[];
   readonly work?: Work;
 }
 

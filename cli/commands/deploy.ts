@@ -23,8 +23,9 @@ import { runCheck } from "../doctor/finding.ts";
 import { checkSubscriptions } from "../doctor/subscriptions.ts";
 import { print, printError } from "../output.ts";
 import { readDeployed } from "../plan/deployed.ts";
+import { describeUnusedVolumes } from "../plan/kept-volumes.ts";
 import { findPending } from "../plan/pending.ts";
-import { makePlan, type Plan } from "../plan/plan.ts";
+import { type Deployed, makePlan, type Plan } from "../plan/plan.ts";
 import { checkNotRefused, confirmLosses, formatPlan } from "../plan/report.ts";
 import { printSteps, runSteps } from "../steps.ts";
 import { withToolkit } from "../toolkit.ts";
@@ -102,7 +103,9 @@ async function planAndDeploy(
   const { config, file } = job;
   const isOffline = Boolean(dryRun) && (await findAccount()) !== config.account;
   if (!dryRun) await checkNotLeased(config);
-  const deployed = isOffline ? { stacks: [], facts: {} } : await readDeployed(job, stacks);
+  const deployed: Deployed = isOffline
+    ? { stacks: [], facts: {} }
+    : await readDeployed(job, stacks);
   const busy = !dryRun && describeBusyStack(deployed.stacks);
   if (busy)
     throw new LockedError(
@@ -134,7 +137,9 @@ async function planAndDeploy(
   if (route.oldVersionsConfig) printDueUpgrade(job);
   else if (!plan.isNew) await printDueRolls(job, plan);
   await printUnreachedRecipients(job);
-  print(`\nNext: ${withConfig("drover verify", file)}`);
+  const unused = deployed.config && !job.roll ? describeUnusedVolumes(deployed.config, config) : [];
+  for (const text of unused) print(`\n${text}`);
+  print(`\nNext: ${withConfig(unused[0] ? "drover deploy --roll" : "drover verify", file)}`);
 }
 
 /**

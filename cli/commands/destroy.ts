@@ -1,9 +1,12 @@
+import { EC2Client } from "@aws-sdk/client-ec2";
 import { Command } from "commander";
 import { hasFinalSnapshots } from "../../core/contracts/config/disruption.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
+import { hasKeptVolumes } from "../../core/contracts/config/volumes.ts";
 import { UserError } from "../../views/errors.ts";
 import { checkNotLeased, withLease } from "../deploy/lease.ts";
 import { checkAccount, configOption, findConfigured, withConfig } from "../deployment.ts";
+import { LONG_RETRY_CONFIG } from "../destroy/aws.ts";
 import {
   countData,
   deleteData,
@@ -19,6 +22,7 @@ import { deleteStack, findStacks } from "../destroy/stacks.ts";
 import { ask } from "../input.ts";
 import { print } from "../output.ts";
 import { printSteps, runSteps, type Step } from "../steps.ts";
+import { printBackupExpiry } from "../volume-backups.ts";
 
 interface Options {
   readonly config?: string;
@@ -104,7 +108,7 @@ async function destroy(path: string | undefined, options: Options): Promise<void
     return [...undeleted, ...remaining.filter((item) => !willBeDeleted(item))];
   });
   print(`\n${name} is removed.`);
-  printRemainingData(left, config, file);
+  await printRemainingData(left, config, file);
   if (left.some(({ error }) => error)) {
     throw new UserError(
       "some data is not deleted: correct the errors listed above, and run the command again",
@@ -187,11 +191,16 @@ async function confirm(name: string, options: Options): Promise<boolean> {
   return true;
 }
 
-function printRemainingData(items: readonly Item[], config: Config, file: string): void {
+async function printRemainingData(
+  items: readonly Item[],
+  config: Config,
+  file: string,
+): Promise<void> {
   if (items.length > 0) {
     print("\nThis data remains, and still costs money:");
     printData(items, { withCost: true });
   }
+  await printBackupExpiry(config, new EC2Client(LONG_RETRY_CONFIG));
   const command = withConfig("drover destroy --delete-data", file);
   const advice = [
     ...(items.some((item) => isDeletable(item, config))
@@ -214,6 +223,9 @@ function describeNeverDeleted({ cluster, platform }: Config): string[] {
     ...(cluster ? [] : ["your cluster's secrets, keys and tokens"]),
     ...(platform?.images ? ["the images that ECR has cached"] : []),
     ...(github?.createIamProvider || gitlab?.createIamProvider ? ["IAM's identity providers"] : []),
+    ...(hasKeptVolumes({ cluster }) || platform?.storage?.ebs
+      ? ["AWS Backup's vaults and roles"]
+      : []),
     "the stack CDKToolkit",
   ];
   return [

@@ -1,7 +1,9 @@
 import { Command } from "commander";
 import type { Variables } from "../../core/clients/http/variables.ts";
 import { ENVIRONMENT } from "../../core/contracts/names.ts";
+import { describeVolume } from "../../core/data/kept-volumes.ts";
 import { explain, UserError } from "../../views/errors.ts";
+import { volumesOn } from "../../views/kept-volumes.ts";
 import { type ComparedNode, type Comparison, compareNodes, consulText } from "../../views/nodes.ts";
 import { type Answer, answered, ask, notAsked } from "../../views/sources/answer.ts";
 import {
@@ -12,7 +14,7 @@ import {
   type Sources,
 } from "../../views/sources/nodes.ts";
 import { askServer } from "../../views/sources/servers.ts";
-import { readRecords } from "../../views/sources/table.ts";
+import { readRecords, readSweepReport } from "../../views/sources/table.ts";
 import {
   configOption,
   type Deployment,
@@ -70,8 +72,16 @@ async function nodes(options: Options): Promise<void> {
     ...(groups && { groups }),
     onlyDisagreements: options.disagreements ?? false,
   });
-  if (options.json) print(JSON.stringify(nodesJson(comparison, sources), null, 2));
-  else printComparison(comparison, sources);
+  // A table that can't be read is reported with the records.
+  const sweep =
+    answered(sources.records) &&
+    (await deployment
+      .table()
+      .then(readSweepReport)
+      .catch(() => undefined));
+  const volumesOf: VolumesOf = ({ node }) => volumesOn(node, sweep, new Date());
+  if (options.json) print(JSON.stringify(nodesJson(comparison, sources, volumesOf), null, 2));
+  else printComparison(comparison, sources, volumesOf);
   reportFailures(sources);
   // Report only names that the user has typed. A group that came from a node pool's name may simply be empty.
   const unknown = comparison.unknownGroups.filter((name) => options.group?.includes(name));
@@ -83,9 +93,14 @@ async function nodes(options: Options): Promise<void> {
   }
 }
 
-function printComparison(comparison: Comparison, sources: Sources): void {
+type VolumesOf = (node: ComparedNode) => ReturnType<typeof volumesOn>;
+
+function printComparison(comparison: Comparison, sources: Sources, volumesOf: VolumesOf): void {
   const { nodes, compared, leftOut } = comparison;
   if (nodes.length > 0) print(nodesTable(nodes, sources));
+  for (const each of nodes)
+    for (const { name, usage } of volumesOf(each))
+      print(`${each.node}, ${describeVolume(name, usage)}`);
   const disagreeing = nodes.filter(({ disagreements }) => disagreements.length > 0).length;
   print(`${compared} ${compared === 1 ? "node" : "nodes"}, ${disagreeing} with disagreements`);
   for (const [title, result] of sourcesWithTitles(sources)) {
@@ -116,10 +131,10 @@ function sourcesWithTitles(sources: Sources): [string, Answer<unknown>][] {
 }
 
 /** The comparison as JSON. Where a source does not know a node, it has null or an empty list. */
-function nodesJson({ nodes, leftOut }: Comparison, sources: Sources): object {
+function nodesJson({ nodes, leftOut }: Comparison, sources: Sources, volumesOf: VolumesOf): object {
   return {
     sources: Object.fromEntries(Object.entries(sources).map(([name, { kind }]) => [name, kind])),
-    nodes: nodes.map(nodeJson),
+    nodes: nodes.map((each) => ({ ...nodeJson(each), keptVolumes: volumesOf(each) })),
     groupsLeftOut: leftOut,
   };
 }

@@ -29,6 +29,7 @@ import { formatTable } from "../format-table.ts";
 import { readPastTime } from "../input.ts";
 import { print } from "../output.ts";
 import { membersOfServersGroup, REAL, requireModeAct, type Surroundings } from "../servers.ts";
+import { printVolumeBackups } from "../volume-backups.ts";
 import { follow } from "./history.ts";
 
 interface Options {
@@ -56,9 +57,10 @@ export function restoreCommand(): Command {
     .addOption(configOption())
     .addOption(tableOption())
     .addOption(
-      new Option("--list", `list the last ${MAX_LISTED} snapshots of each product`).conflicts(
-        "replaceServers",
-      ),
+      new Option(
+        "--list",
+        `list the last ${MAX_LISTED} snapshots of each product and kept volume`,
+      ).conflicts("replaceServers"),
     )
     .option(
       "--at <time>",
@@ -99,7 +101,7 @@ Examples:
 
 /** Lists, plans or starts a restore. @throws {UserError} before it changes anything, if it could not succeed. */
 export async function restore(
-  config: Pick<Config, "name" | "account" | "mode">,
+  config: Pick<Config, "name" | "account" | "mode" | "cluster">,
   options: Options,
   table: TableConnection,
   surroundings: Surroundings = REAL,
@@ -116,6 +118,8 @@ export async function restore(
         snapshots.map((each) => rowOf(each, now)),
       ),
     );
+  if (options.list)
+    await printVolumeBackups(config, openClient(EC2Client), { now, notAfter, limit: MAX_LISTED });
   const missing = PRODUCTS.filter((product) => !snapshots.some((each) => each.product === product));
   if (missing.length > 0) {
     const when = notAfter ? ` from before ${formatTime(notAfter)}` : "";

@@ -9,7 +9,7 @@ import { UserError } from "../../views/errors.ts";
 import { printError } from "../output.ts";
 import { property, resourcesOf, type Stack, type StackTemplate } from "./assembly.ts";
 import { attempt, type Obstacle } from "./attempt.ts";
-import { checkMachines } from "./machines.ts";
+import { checkChangedMachines, checkMachines } from "./machines.ts";
 import { checkEbsKey, checkPublicBuckets } from "./settings.ts";
 import { UNFINISHED } from "./stack-status.ts";
 
@@ -38,6 +38,7 @@ export async function checkQuotas(
 export async function checkSettings(
   stacks: { readonly deployed: readonly StackTemplate[]; readonly wanted: readonly Stack[] },
   config: Config,
+  changes: readonly { readonly path: string }[] = [],
 ): Promise<void> {
   const { cluster } = config;
   const complete = stacks.deployed.filter(({ status = "" }) => !UNFINISHED.includes(status));
@@ -46,6 +47,12 @@ export async function checkSettings(
   const found = await Promise.all([
     isAdded(hasGroups) ? checkEbsKey(config) : [],
     isAdded(hasGroups) && cluster ? checkMachines({ ...config, cluster }) : [],
+    !isAdded(hasGroups) && cluster
+      ? checkChangedMachines(
+          { ...config, cluster },
+          changes.map(({ path }) => path),
+        )
+      : [],
     isAdded(hasPublicBucket) ? checkPublicBuckets(config) : [],
   ]);
   report(found.flat());

@@ -1,4 +1,5 @@
 import { type Config, functionsOf } from "../../core/contracts/config/index.ts";
+import { allKeptVolumes, backupsOf, GP3_BASELINE } from "../../core/contracts/config/volumes.ts";
 import { FUNCTIONS, type FunctionName } from "../../core/contracts/functions.ts";
 import { METRICS, type MetricName } from "../../core/contracts/names.ts";
 import { property, type Resource, resourcesOf, type StackTemplate } from "./assembly.ts";
@@ -42,6 +43,7 @@ export function estimateCost(stacks: readonly StackTemplate[], config: Config): 
         sum(groups, ({ gigabytes }) => gigabytes) + keptVolumeGigabytes,
         PRICES.gp3Gigabyte,
       ],
+      ...keptVolumeLines(config),
     ],
     network: networkLines(all),
     "keys and secrets": [
@@ -68,6 +70,20 @@ export function estimateCost(stacks: readonly StackTemplate[], config: Config): 
 /** The sum of the items whose price is known. */
 export function totalOf(items: readonly CostItem[]): number {
   return sum(items, ({ dollars = 0 }) => dollars);
+}
+
+/** Backups are incremental, so an idle volume has one full snapshot in each vault, whatever its interval. */
+function keptVolumeLines(config: Config): Line[] {
+  const volumes = allKeptVolumes(config).map(({ volume }) => volume);
+  const extra = (rate: keyof typeof GP3_BASELINE): number =>
+    sum(volumes, (volume) => Math.max(0, (volume[rate] ?? 0) - GP3_BASELINE[rate]));
+  const vaults = config.cluster?.backup.copyVaultArn ? 2 : 1;
+  const backedUp = sum(volumes, (volume) => (backupsOf(volume).days ? volume.gigabytes : 0));
+  return [
+    ["extra IOPS", extra("iops"), PRICES.gp3Iops],
+    ["extra MiB/s", extra("throughput"), PRICES.gp3Throughput],
+    ["GB of backups", vaults * backedUp, PRICES.snapshotGigabyte],
+  ];
 }
 
 /** Roughly how many metrics EC2 sends for an instance with detailed monitoring. */

@@ -15,7 +15,8 @@ import { checkPinned, type ReleaseKey, releaseKey, UnsignedChecksum } from "../d
 import { attempt, type Obstacle } from "./attempt.ts";
 
 /** The servers or a pool. */
-interface Machines extends Pick<Pool, "attributes" | "instanceTypes" | "imageId" | "minSize"> {
+interface Machines
+  extends Pick<Pool, "attributes" | "instanceTypes" | "imageId" | "minSize" | "zone"> {
   readonly path: string;
 }
 
@@ -24,16 +25,7 @@ export async function checkMachines(
   config: ClusterDeployment,
   key = releaseKey(),
 ): Promise<Obstacle[]> {
-  const { servers, pools } = config.cluster;
-  const all: Machines[] = [
-    {
-      path: "cluster.servers",
-      instanceTypes: [servers.instanceType],
-      imageId: servers.imageId,
-      minSize: servers.count,
-    },
-    ...pools.map((pool) => ({ ...pool, path: `cluster.pools.${pool.name}` })),
-  ];
+  const all = machinesOf(config);
   const client = new EC2Client({ region: config.region });
   const found = await Promise.all([
     checkOfferings(client, config, all),
@@ -42,6 +34,39 @@ export async function checkMachines(
     checkChecksums(config, key),
   ]);
   return found.flat();
+}
+
+/** The fields of the servers or a pool that decide whether EC2 can launch their machines. */
+const LAUNCH_FIELDS = ["instanceType", "instanceTypes", "attributes", "imageId", "zone", "minSize"];
+
+/** The same for the groups that an edit adds or changes. @param changed the paths of the plan's changes. */
+export async function checkChangedMachines(
+  config: ClusterDeployment,
+  changed: readonly string[],
+): Promise<Obstacle[]> {
+  const all = machinesOf(config).filter(({ path }) =>
+    [path, "cluster.network.zones", ...LAUNCH_FIELDS.map((field) => `${path}.${field}`)].some(
+      (each) => changed.includes(each),
+    ),
+  );
+  if (all.length === 0) return [];
+  const client = new EC2Client({ region: config.region });
+  return (
+    await Promise.all([checkOfferings(client, config, all), checkImages(client, all)])
+  ).flat();
+}
+
+function machinesOf(config: ClusterDeployment): Machines[] {
+  const { servers, pools } = config.cluster;
+  return [
+    {
+      path: "cluster.servers",
+      instanceTypes: [servers.instanceType],
+      imageId: servers.imageId,
+      minSize: servers.count,
+    },
+    ...pools.map((pool) => ({ ...pool, path: `cluster.pools.${pool.name}` })),
+  ];
 }
 
 const fatal = (text: string): Obstacle => ({ text, isFatal: true });
@@ -66,13 +91,17 @@ async function checkOfferings(
   // subnets.
   const zones = cluster.network?.zones.map((letter) => region + letter) ?? [];
   const known = await readZones(client);
-  const unknown = zones.filter((zone) => known && !known.includes(zone));
+  const zonesOf = ({ zone }: Machines): string[] => (zone ? [region + zone] : zones);
+  const unknown = [...new Set(all.flatMap(zonesOf))].filter(
+    (zone) => known && !known.includes(zone),
+  );
   if (unknown.length > 0) {
     const text = `This account has no zone ${listed(unknown)}, only ${listed(known ?? [])}: correct the zones in the file.`;
     return [fatal(text)];
   }
-  return all.flatMap(({ path, instanceTypes, minSize }) => {
-    const lacking = zones.filter(
+  return all.flatMap((machines) => {
+    const { path, instanceTypes, minSize } = machines;
+    const lacking = zonesOf(machines).filter(
       (zone) =>
         instanceTypes &&
         !offerings.some(
@@ -83,7 +112,7 @@ async function checkOfferings(
     if (lacking.length === 0) return [];
     const text = `${path}: EC2 does not offer ${listed(instanceTypes ?? [])} in ${listed(lacking)}. Choose another instance type, or other zones.`;
     // Fatal only if no zone offers the type. Otherwise Auto Scaling launches in the other zones.
-    return { text, isFatal: minSize > 0 && lacking.length === zones.length };
+    return { text, isFatal: minSize > 0 && lacking.length === zonesOf(machines).length };
   });
 }
 

@@ -96,10 +96,10 @@ async function updateSites(job: Job): Promise<void> {
   if (skipped.length > 0) printError(`Warning: ${describeSkipped(skipped)}.`);
 }
 
-async function prepareAccount(job: Job, { isNew }: Plan, route: Route): Promise<void> {
+async function prepareAccount(job: Job, { isNew, changes }: Plan, route: Route): Promise<void> {
   const { wanted } = route;
   if (isNew) await checkQuotas(wanted, job.config);
-  await checkSettings(route, job.config);
+  await checkSettings(route, job.config, changes);
   if (wanted[0]) await bootstrap(job, wanted[0]);
   if (isNew) await createServiceLinkedRole(job.config);
 }

@@ -5,6 +5,9 @@ export const HOURS_A_MONTH = 730;
 /** What a unit costs in a month. */
 export const PRICES = {
   gp3Gigabyte: 0.08,
+  gp3Iops: 0.005,
+  /** For one MiB/s. */
+  gp3Throughput: 0.04,
   snapshotGigabyte: 0.05,
   natGateway: 0.045 * HOURS_A_MONTH,
   loadBalancer: 0.0225 * HOURS_A_MONTH,

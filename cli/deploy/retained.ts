@@ -11,7 +11,7 @@ export function describeRetained(stacks: readonly Stack[], config: Config): stri
     .flatMap(({ resources }) => Object.values(resources))
     // A resource's policy is retained with the resource, and is not listed separately.
     .filter(({ Type, DeletionPolicy }) => /^Retain/.test(DeletionPolicy) && !/Policy$/.test(Type))
-    .map(({ Type }) => STATEFUL[Type]?.noun ?? Type);
+    .map(({ Type }) => STATEFUL[Type]?.noun ?? Type.replace("AWS::IAM::Role", "IAM role"));
   const retained = [...Map.groupBy(kinds, (kind) => kind)].map(([kind, { length }]) =>
     counted(length, kind),
   );
@@ -28,6 +28,9 @@ export function describeRetained(stacks: readonly Stack[], config: Config): stri
     retained.join(", "),
     created.length > 0 ? `created at run time: ${created.join(", ")}` : "",
     ...describeObjectLocks(stacks),
+    config.cluster?.backup.vaultLock === "compliance"
+      ? "backups of kept volumes, which nobody can delete before they expire"
+      : "",
   ].filter(Boolean);
 }
 

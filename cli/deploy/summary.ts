@@ -1,5 +1,6 @@
 import { hasFinalSnapshots } from "../../core/contracts/config/disruption.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
+import { allKeptVolumes, backupsOf } from "../../core/contracts/config/volumes.ts";
 import { counted } from "../../core/contracts/util/text.ts";
 import { resourcesOf, type Stack } from "./assembly.ts";
 import { type CostItem, estimateCost, totalOf } from "./cost.ts";
@@ -44,11 +45,19 @@ function describeCost(stacks: readonly Stack[], config: Config): string[] {
     "traffic",
     "stored data",
   ];
+  const backups = allKeptVolumes(config)
+    .map(({ volume }) => backupsOf(volume))
+    .reduce((sum, { days, hours }) => sum + (days * 24) / hours, 0);
   return [
     `Estimated cost while idle: ${unknown.length > 0 ? "more than" : "about"} ${total} a month, at on-demand list prices of us-east-1`,
     ...lines,
     ...(unknown.length > 0 ? [`  Not included, price unknown: ${quantities(unknown)}`] : []),
     `  Not included: ${excluded.join(", ")}`,
+    ...(backups > 0
+      ? [
+          `  Each of ${backups} retained backups adds $${PRICES.snapshotGigabyte} a month per GB that has changed since the one before`,
+        ]
+      : []),
     ...(hasFinalSnapshots(config)
       ? [
           `  Final snapshots of instances with local data add $${PRICES.snapshotGigabyte} a month per GB, until they expire`,

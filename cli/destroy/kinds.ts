@@ -277,13 +277,14 @@ function deleteVolume(VolumeId: string): Promise<unknown> {
 export function findKeptVolumes(
   { config: { name } }: Pick<Scope, "config">,
   options: object = LONG_RETRY_CONFIG,
-): Promise<{ readonly id: string; readonly key: string }[]> {
+): Promise<{ readonly id: string; readonly key: string; readonly hasData: boolean }[]> {
   const Filters = [{ Name: `tag:${DEPLOYMENT_TAG}`, Values: [name] }];
   const pages = paginateDescribeVolumes({ client: new EC2Client(options) }, { Filters });
   return allOf(pages, (page) =>
     page.Volumes?.flatMap(({ VolumeId: id = "", Tags }) => {
       const key = Tags?.find(({ Key }) => Key === KEPT_VOLUME_TAGS.key)?.Value;
-      return key ? { id, key } : [];
+      const hasData = Tags?.some(({ Key }) => Key === KEPT_VOLUME_TAGS.formatted) ?? false;
+      return key ? { id, key, hasData } : [];
     }),
   );
 }

@@ -19,6 +19,7 @@ const ABOUT: Readonly<Record<ProblemCode, string>> = {
   "platform-job": "services",
   "local-data": "local data",
   "lost-data": "local data",
+  "kept-volume": "kept volumes",
   credential: "credentials",
   run: "runs",
   stuck: "work",
@@ -33,6 +34,7 @@ const OUTSIDE_SETUP: readonly ProblemCode[] = [
   "platform-job",
   "local-data",
   "lost-data",
+  "kept-volume",
   "run",
   "node",
 ];

@@ -64,7 +64,9 @@ export interface Facts {
    * The deployment's EBS volumes with `keep: true`, each with its `keptVolumeKey`. Read only if the file has such a
    * volume.
    */
-  readonly keptVolumes?: readonly { readonly id: string; readonly key: string }[] | undefined;
+  readonly keptVolumes?:
+    | readonly { readonly id: string; readonly key: string; readonly hasData?: boolean }[]
+    | undefined;
   /** For a new deployment: the names of the other deployments in its Region. */
   readonly neighbours?: readonly string[] | undefined;
   /** For a new deployment: an IAM role that it needs, and that exists already. */

@@ -12,7 +12,7 @@ import { listGroups } from "../../core/clients/aws/auto-scaling.ts";
 import { serversGroup } from "../../core/contracts/config/cluster.ts";
 import { CONFIG_FILE_NAME, parseDeployed } from "../../core/contracts/config/deployed.ts";
 import { type Config, ConfigError, parseConfig } from "../../core/contracts/config/index.ts";
-import { withoutStandby } from "../../core/contracts/config/volumes.ts";
+import { hasKeptVolumes, withoutStandby } from "../../core/contracts/config/volumes.ts";
 import { oneLine } from "../../core/contracts/util/text.ts";
 import { UserError } from "../../views/errors.ts";
 import { openServices } from "../../views/services.ts";
@@ -74,8 +74,13 @@ async function read(
   const { name } = deployment.config;
   const found = await Promise.all(wanted.map((stack) => readStack(stack, identity)));
   const stacks = found.flatMap((stack) => stack ?? []);
-  if (!stacks.some(({ id }) => id === "Automation"))
-    return { stacks, facts: await readNeighbourFacts(wanted, identity) };
+  if (!stacks.some(({ id }) => id === "Automation")) {
+    // After a denial, the pool's instance still refuses a new volume beside a former one.
+    const keptVolumes = hasKeptVolumes(deployment.config)
+      ? await findKeptVolumes(deployment, identity).catch(unlessDeniedOrGone)
+      : undefined;
+    return { stacks, facts: { ...(await readNeighbourFacts(wanted, identity)), keptVolumes } };
+  }
   try {
     const config = await readConfig(name, identity);
     return {
@@ -162,9 +167,7 @@ async function readFacts(
       : [],
     readTagged(deployed, identity).catch(unlessDeniedOrGone),
     // A denial is not ignored here: if a retained volume were overlooked, the job would get an empty volume.
-    deployment.config.groups.some(({ keptMounts }) => keptMounts)
-      ? findKeptVolumes({ config: deployed }, identity)
-      : undefined,
+    hasKeptVolumes(deployment.config) ? findKeptVolumes({ config: deployed }, identity) : undefined,
     // Ignore the shell's variables, which may point to the Nomad of another cluster.
     openServices(deployment, {})().catch(() => undefined),
     readRunningVersions(deployment).catch(() => undefined),

@@ -15,6 +15,7 @@ import {
   worstOf,
 } from "./change.ts";
 import { compareFields } from "./fields.ts";
+import { compareKeptPools, findFormerVolumes } from "./kept-volumes.ts";
 import { explainPending, findPending } from "./pending.ts";
 import { removedPools, withDeployedLimits } from "./pools.ts";
 import { findDanglingReferences } from "./references.ts";
@@ -106,7 +107,13 @@ function compare(
   const identityChanges = fields.filter(({ path }) => ["name", "account", "region"].includes(path));
   if (identityChanges.length > 0) return { ...planOf(identityChanges), isNew: true };
   const changes = withNewWarnings(
-    [...fields, ...compareSizes(comparison), ...compareSoftware(comparison)],
+    [
+      ...fields,
+      ...compareSizes(comparison),
+      ...compareSoftware(comparison),
+      ...compareKeptPools(comparison),
+      ...findFormerVolumes(after, stacks, facts),
+    ],
     comparison,
   );
   // After a refusal, the effects on resources would only distract.
@@ -173,6 +180,7 @@ function planWithoutDeployedConfig(
     const plan = planOf([{ path: "deployment", edit: "unknown", ...effect }, ...changes]);
     return { ...plan, needsSnapshot: stacks.some(({ id }) => id === "Servers") };
   }
+  changes.push(...findFormerVolumes(wanted.config, stacks, facts));
   if (takenRole) {
     const effect = refused(
       `The IAM role ${takenRole} exists, so ${name} is deployed in another Region or by another stack. Correct the Region, or choose another name.`,

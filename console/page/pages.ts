@@ -31,6 +31,7 @@ export function page({ title, about, node, actions, links, columns, sections }: 
       links?.map(({ text, href }) => link(text, href, "button")),
     ]),
     node?.contradictions.map(contradiction),
+    node?.volumes?.map((text) => note(text)),
     node?.work &&
       card("In progress", null, table(WORK_HEAD, [{ key: node.id, cells: workCells(node.work) }])),
     columns && html`<div class="columns">${columns.map((each) => section(each, open))}</div>`,
@@ -97,6 +98,7 @@ function row({ node }: { readonly node: NodeView }) {
     work && `${work.reason}: ${work.phase}`,
     isOutdated && "outdated",
     ...contradictions,
+    ...(node.volumes ?? []),
   ];
   return {
     key: id,

@@ -124,6 +124,10 @@ export const METRICS = {
   /** A group has been short of instances for longer than a launch and a join take. */
   groupShort: "GroupsShort",
   nodeLeftPool: "NodesInWrongPool",
+  volumeFilling: "VolumesFilling",
+  volumeFull: "VolumesFull",
+  volumeUnusable: "VolumesUnusable",
+  volumeBackupTooOld: "VolumeBackupsTooOld",
   /** The sweep could not read one of its sources. */
   sweepBlind: "SweepSourcesUnread",
   /** The sweep sent an overdue tick again. */

@@ -49,6 +49,11 @@ const STATUS_CHECKS = {
 };
 const NOT_READY = { key: "nomad-unready", why: ({ nomad }: Signs) => `its Nomad node is ${nomad}` };
 const CONSUL_CHECK = { key: "consul-critical", why: "a check of its Consul node is critical" };
+const VOLUME = {
+  key: "volume",
+  why: ({ failedVolumes = [] }: Signs) =>
+    `its kept volume ${listed(failedVolumes)} is not mounted, or can't be written`,
+};
 const TASKS = {
   key: FAILING_TASKS,
   why: ({ failingJobs }: Signs) => `tasks fail on it: ${listed(failingJobs)}`,
@@ -205,6 +210,13 @@ const CONDITIONS = [
     },
     restartHelps: true,
     countsForBreaker: true,
+  },
+  {
+    name: "volume-failed",
+    weight: "hard",
+    holds: ({ failedVolumes = [] }) => failedVolumes.length > 0,
+    why: VOLUME.why,
+    finding: VOLUME,
   },
   {
     name: "tasks-failing",

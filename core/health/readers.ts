@@ -1,8 +1,10 @@
 import { countFailure } from "../cluster/failed-calls.ts";
 import { type NomadNode, type NomadServer, SERF_HEALTH } from "../cluster/ports/cluster.ts";
 import type { Subject } from "../cluster/subject.ts";
+import { volumePath } from "../contracts/config/volumes.ts";
 import type { Progress } from "../contracts/stored/node-item.ts";
 import { secondsBetween } from "../contracts/util/time.ts";
+import { describeUsage, describeVolume, hasFailed, keptVolumesIn } from "../data/kept-volumes.ts";
 import { PortError } from "../engine/ports/index.ts";
 import { brokenDrivers, isFull, type Signs, signsOfChecks } from "./signs.ts";
 
@@ -23,7 +25,10 @@ export async function readDiskSpace(
       said: "its Nomad client reports no disk usage",
     };
   }
-  const said = `${disk.usedPercent}% used, ${disk.freeMegabytes} MB free, ${disk.inodesUsedPercent}% of the inodes used`;
+  const volumes = keptVolumesIn(subject.config, subject.group).map((volume) =>
+    describeVolume(volume.name, disk.mounts.get(volumePath(volume))),
+  );
+  const said = [describeUsage(disk), ...volumes].join("; ");
   return { signs: { disk: isFull(disk) ? "full" : "ok" }, said };
 }
 
@@ -96,7 +101,9 @@ export async function readChecks(
   };
 }
 
-export type ConsulReading = Reading<Pick<Signs, "consul" | "checks" | "requiredChecks">>;
+export type ConsulReading = Reading<
+  Pick<Signs, "consul" | "checks" | "requiredChecks" | "failedVolumes">
+>;
 
 /** What only the caller knows about the node's Consul agent. */
 interface ConsulAgent {
@@ -119,13 +126,17 @@ export async function readConsulAgent(
   if (!name) {
     return { signs: { consul: "none", ...NO_CHECKS }, said: "EC2 does not show the host name" };
   }
-  const ofNode = (await consul.checks(name)).filter(({ serviceId }) => serviceId === null);
+  const all = await consul.checks(name);
+  const ofNode = all.filter(({ serviceId }) => serviceId === null);
   const serf = ofNode.find(({ id }) => id === SERF_HEALTH);
   if (!serf) return readingWithoutAgent(agent, name);
   const shown = ofNode.filter((each) => each === serf || each.status !== "passing");
   const said = shown.map(({ id, status }) => `${id} ${status}`).join(", ");
   const critical = ofNode.filter((each) => each !== serf && each.status === "critical");
-  const checks = signsOfChecks(critical, subject.policies.heal.checks ?? []);
+  const failedVolumes = keptVolumesIn(subject.config, subject.group).flatMap((volume) =>
+    hasFailed(volume, all) ? volume.name : [],
+  );
+  const checks = { ...signsOfChecks(critical, subject.policies.heal.checks ?? []), failedVolumes };
   if (serf.status !== "passing") return { signs: { consul: "failed", ...checks }, said };
   if ((await agent.checkToken()) !== "lost") return { signs: { consul: "alive", ...checks }, said };
   return {

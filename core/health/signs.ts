@@ -24,6 +24,8 @@ export interface Signs {
   readonly drivers: readonly string[];
   /** The disk of the node's allocations; `none`: the client does not report it. */
   readonly disk: "ok" | "full" | "none" | Unknown;
+  /** The kept volumes that the machine reports as not mounted or not writable. A full volume is no sign. */
+  readonly failedVolumes?: readonly string[];
   /** `suspect`: tasks fail on the node, and a probe has yet to decide. `failing`: the node is the cause. */
   readonly tasks: "ok" | "suspect" | "failing" | Unknown;
   /** The jobs whose tasks fail. */

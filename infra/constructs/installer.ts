@@ -25,6 +25,7 @@ const FILES = [
   "infra/machines/mount-volumes.sh",
   "infra/machines/mount-kept-volumes.sh",
   "infra/machines/stand-by.sh",
+  "infra/machines/watch-kept-volumes.sh",
   "infra/machines/prepare-client.sh",
   "infra/machines/report-exit.sh",
   "infra/machines/install.sh",

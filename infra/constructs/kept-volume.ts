@@ -4,14 +4,10 @@ import { CfnVolume } from "aws-cdk-lib/aws-ec2";
 import { Construct } from "constructs";
 import { type ClusterDeployment, groupName } from "../../core/contracts/config/cluster.ts";
 import type { Pool } from "../../core/contracts/config/pools.ts";
-import {
-  DEFAULT_BACKUP_DAYS,
-  keptVolumeKey,
-  type Volume,
-} from "../../core/contracts/config/volumes.ts";
+import { backupsOf, keptVolumeKey, type Volume } from "../../core/contracts/config/volumes.ts";
 import { KEPT_VOLUME_TAGS } from "../../core/contracts/stored/local-data.ts";
 import { allow, combine, describe, type Permissions } from "../permissions/statements.ts";
-import { addBackupVault, addDailyBackups } from "./volume-backups.ts";
+import { addBackups, addBackupVault } from "./volume-backups.ts";
 
 interface KeptVolumeProps {
   readonly config: ClusterDeployment;
@@ -20,7 +16,7 @@ interface KeptVolumeProps {
 }
 
 /**
- * An EBS volume that outlives its pool's instances and its stack, with daily backups. It lacks the tag of the CSI
+ * An EBS volume that outlives its pool's instances and its stack, with its backups. It lacks the tag of the CSI
  * plugin's volumes, so no team can reach it or its backups through the EBS controller.
  */
 export class KeptVolume extends Construct {
@@ -36,6 +32,8 @@ export class KeptVolume extends Construct {
       availabilityZone: `${config.region}${pool.zone}`,
       size: volume.gigabytes,
       volumeType: "gp3",
+      iops: volume.iops,
+      throughput: volume.throughput,
       encrypted: true,
       snapshotId: volume.fromSnapshot,
     });
@@ -63,19 +61,21 @@ export class KeptVolume extends Construct {
       }),
     );
 
-    const { backupDays: retentionDays = DEFAULT_BACKUP_DAYS } = volume;
+    const { days: retentionDays, hours: everyHours } = backupsOf(volume);
     if (retentionDays === 0) return;
     const volumes = BackupResource.fromArn(arn);
     const planName = `${config.name}-${key}`;
-    addDailyBackups(this, { planName, vault: vaultOf(stack), retentionDays, volumes });
+    const { copyVaultArn } = config.cluster.backup;
+    const vault = vaultOf(stack, config);
+    addBackups(this, { planName, vault, retentionDays, volumes, everyHours, copyVaultArn });
   }
 }
 
 /** The one vault for all kept volumes of a stack. */
-function vaultOf(stack: Stack): BackupVault {
+function vaultOf(stack: Stack, { cluster }: ClusterDeployment): BackupVault {
   const existing = stack.node.tryFindChild("KeptBackups");
   if (existing) return existing as BackupVault;
-  const vault = addBackupVault(stack, "KeptBackups", "drover-kept");
+  const vault = addBackupVault(stack, "KeptBackups", "drover-kept", cluster.backup.vaultLock);
   new CfnOutput(stack, "KeptBackupVault", {
     value: vault.backupVaultName,
     description: "Has the backups of the kept volumes",

@@ -15,7 +15,7 @@ set -Eeuo pipefail
 # The output goes to the console, where Drover looks for lines that begin like this.
 trap 'echo "drover: the installation failed in ${FUNCNAME[0]:-install.sh}: ${BASH_COMMAND:0:200}" >&2' ERR
 
-CLIENT_PACKAGES=(docker amazon-ecr-credential-helper unbound)
+CLIENT_PACKAGES=(docker amazon-ecr-credential-helper unbound xfsprogs e2fsprogs)
 
 bucket=$1
 parameter_path=${2:-}

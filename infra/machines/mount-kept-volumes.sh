@@ -16,10 +16,11 @@ mount_kept_volume() { # volume id, device name for EC2, path
   attach_volume "$2"
   device=$(await_device "$2") || refuse_volume "has not appeared as a device within $ATTACH_SECONDS s"
 
+  is_tagged || refuse_if_data_is_elsewhere
+
   # With status 2, blkid has recognized nothing. That is also its answer for a damaged superblock.
   type=$(blkid --probe --match-tag TYPE --output value "$device" 2>said) || status=$?
   if [ "$status" = 2 ] && is_unused; then
-    refuse_if_data_is_elsewhere
     mkfs.xfs -q "$device" 2>said || refuse_volume "can't be formatted"
     type=xfs
   fi
@@ -28,7 +29,7 @@ mount_kept_volume() { # volume id, device name for EC2, path
   # With nofail the machine still boots without the disk, so that it can be reached. Nomad does not start then.
   add_to_fstab "$device" "$path" "$type" noatime,nodev,nosuid,nofail
   mountpoint --quiet "$path" || mount "$path" 2>said || refuse_volume "can't be mounted. It was not repaired"
-  grow_file_system || echo "kept volume $volume keeps its former size: $(<said)" >&2
+  grow_file_system "$device" "$path" "$type" 2>said || echo "kept volume $volume keeps its former size: $(<said)" >&2
 
   # Tasks run as any user. Later the mode is the job's own business: PostgreSQL, for one, insists on 0700.
   if is_unused && [ -z "$(ls -A "$root$path")" ]; then chmod 1777 "$root$path"; fi
@@ -53,14 +54,14 @@ is_unused() {
     '.VolumeId and (.SnapshotId // "") == "" and all(.Tags[]?; .Key != $key)' <<<"$description" >/dev/null
 }
 
-# A stack that was deleted and created again has a new volume, and the restored job would start on an empty directory.
+# A stack that was deleted and created again has a new volume, and the restored job would start without its data, or on an old snapshot.
 refuse_if_data_is_elsewhere() {
   local filters former
   filters=$(jq --compact-output --arg formatted "$FORMATTED_TAG" '[{Name: "tag-key", Values: [$formatted]}, (.Tags[]? |
     select(.Key == "drover:deployment" or .Key == "drover:kept-volume") | {Name: "tag:\(.Key)", Values: [.Value]})]' <<<"$description")
   former=$(aws ec2 describe-volumes --filters "$filters" --query 'Volumes[].VolumeId' --output text 2>said) ||
     refuse_volume "can't be compared with former volumes"
-  [ -z "$former" ] || refuse_volume "is empty, and the former volume $former has this pool's data"
+  [ -z "$former" ] || refuse_volume "is new, and the former volume $former has this pool's data"
 }
 
 # EC2 releases the volume when the former instance has ended. Nothing detaches it earlier: that instance may still write.
@@ -96,14 +97,6 @@ await_device() { # device name for EC2
     [ "$SECONDS" -lt "$until" ] || return 1
     sleep 1
   done
-}
-
-# The volume is larger than its file system after an edit of `gigabytes`, or a restore from a smaller one.
-grow_file_system() {
-  case $type in
-    xfs) xfs_growfs "$path" ;;
-    ext[34]) resize2fs "$device" ;;
-  esac >/dev/null 2>said
 }
 
 folder=$(mktemp --directory)

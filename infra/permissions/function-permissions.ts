@@ -3,6 +3,7 @@ import type { Construct } from "constructs";
 import { withPlatformToken } from "../../core/contracts/config/index.ts";
 import { deliveryOf } from "../../core/contracts/config/notifications.ts";
 import { jobsPath } from "../../core/contracts/config/platform.ts";
+import { hasKeptVolumes } from "../../core/contracts/config/volumes.ts";
 import type { FunctionName } from "../../core/contracts/functions.ts";
 import { ROTATION_SOURCE, restartDocument } from "../../core/contracts/names.ts";
 import { clusterSecrets } from "../../core/contracts/stored/first-start.ts";
@@ -130,6 +131,7 @@ export const FUNCTION_PERMISSIONS: Readonly<
       ),
       config.cluster ? may.describe("ec2:DescribeImages") : may.NOTHING,
       expireFinalSnapshots(scope, config),
+      hasKeptVolumes(config) ? may.describe("ec2:DescribeSnapshots") : may.NOTHING,
       may.surveyTable(table),
       may.tellOutcomes(bus),
       may.readTokenSecrets(scope, config),

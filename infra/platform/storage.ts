@@ -5,7 +5,7 @@ import { AnyPrincipal, Effect, PolicyStatement } from "aws-cdk-lib/aws-iam";
 import { Construct } from "constructs";
 import { PLATFORM_NAMESPACE } from "../../core/contracts/config/platform.ts";
 import { VOLUMES_TAG } from "../../core/contracts/names.ts";
-import { addBackupVault, addDailyBackups } from "../constructs/volume-backups.ts";
+import { addBackups, addBackupVault } from "../constructs/volume-backups.ts";
 import { allow } from "../permissions/statements.ts";
 import type { JobRoles } from "./job-roles.ts";
 import type { Platform } from "./platform.ts";
@@ -110,7 +110,7 @@ export class BlockVolumeBackups extends Construct {
     const { name } = platform.config;
     const vault = addBackupVault(this, "Vault", "drover-ebs");
     const volumes = BackupResource.fromTag(VOLUMES_TAG, name);
-    addDailyBackups(this, { planName: `${name}-ebs`, vault, retentionDays, volumes });
+    addBackups(this, { planName: `${name}-ebs`, vault, retentionDays, volumes });
     platform.output(
       "EbsBackupVault",
       vault.backupVaultName,

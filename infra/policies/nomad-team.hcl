@@ -1,7 +1,13 @@
 # What the members of a team may do in Nomad (docs/logins.md). The team's name is filled in, and its host volumes are added.
 
 namespace "TEAM" {
-  policy = "write"
+  # Not "write", which includes the creation of dynamic host volumes. Those can displace a kept volume of any team.
+  policy = "read"
+  capabilities = [
+    "submit-job", "dispatch-job", "scale-job", "submit-recommendation",
+    "read-logs", "read-fs", "alloc-exec", "alloc-lifecycle",
+    "csi-mount-volume", "csi-write-volume",
+  ]
 
   variables {
     path "*" {

@@ -10,6 +10,7 @@ import { cordon, liftingCordon } from "./cordon.ts";
 import { diagnose } from "./diagnose.ts";
 import { explainDisk } from "./disk.ts";
 import { failOver } from "./fail-over.ts";
+import { limitMountRepairs } from "./kept-volume.ts";
 import { evacuate, moveOnce } from "./move.ts";
 import { probe } from "./probe.ts";
 import { confirmReplacement } from "./probe-breaker.ts";
@@ -69,6 +70,7 @@ export const healNode: Flow<HealPass> = {
       explainDisk,
       failOver,
       confirm,
+      limitMountRepairs,
       evacuate,
       restartAgents,
       verify,

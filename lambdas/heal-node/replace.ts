@@ -16,6 +16,7 @@ import { planSlot, releaseSlot, slotPauseSeconds, takeSlot } from "../../core/no
 import { noteSlot } from "../../core/nodes/state.ts";
 import { reportLastingBlock } from "./blocked.ts";
 import { findings, wasRestarted } from "./diagnose.ts";
+import { countMountRepair } from "./kept-volume.ts";
 import type { HealPass, HealStep } from "./state.ts";
 import {
   confirmCondition,
@@ -185,6 +186,7 @@ async function handOver(pass: HealPass): Promise<StepResult> {
     why,
   } as const;
   const done = await pass.act("handed the node to drain-client to be replaced", async () => {
+    await countMountRepair(pass);
     await ports.hints.send("drain-client", [{ nodeId: record.nodeId, hint }]);
     return "done";
   });

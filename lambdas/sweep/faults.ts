@@ -7,7 +7,16 @@ import type { TryCall } from "./sweeper.ts";
 /** A fault that holds now. Its finding is named like its alarm. */
 type Fault = Omit<FindingDetail, "at"> & { readonly subject: string };
 
+/** The metrics of the faults of kept volumes. */
+export const VOLUME_METRICS = {
+  "volume-filling": METRICS.volumeFilling,
+  "volume-full": METRICS.volumeFull,
+  "volume-unusable": METRICS.volumeUnusable,
+  "volume-backup-too-old": METRICS.volumeBackupTooOld,
+} as const;
+
 const METRIC_OF: Readonly<Record<string, MetricName>> = {
+  ...VOLUME_METRICS,
   "raft-voter-without-instance": METRICS.voterWithoutInstance,
   "group-short": METRICS.groupShort,
   "node-left-pool": METRICS.nodeLeftPool,

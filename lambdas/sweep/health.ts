@@ -51,7 +51,8 @@ export function unhealthyNodes(survey: Survey): Finding[] {
   return READERS.flatMap((read) => read(survey)).flatMap((seen) => unhealthy(survey, seen));
 }
 
-function unhealthy(survey: Survey, [instanceId, signs]: InstanceSigns): Finding[] {
+/** The findings that ask heal-node to diagnose an instance with these signs. */
+export function unhealthy(survey: Survey, [instanceId, signs]: InstanceSigns): Finding[] {
   const group = inService(survey, instanceId)?.group;
   if (!group) return [];
   return findingsOf(signs).map(({ key, why }) => {

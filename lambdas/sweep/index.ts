@@ -10,6 +10,7 @@ import { createControl } from "../../core/clients/aws/records.ts";
 import { createServicesRecord } from "../../core/clients/aws/services.ts";
 import { createSites } from "../../core/clients/aws/sites.ts";
 import { createHints } from "../../core/clients/aws/sqs.ts";
+import { listVolumeBackups } from "../../core/clients/aws/volume-backups.ts";
 import { once } from "../../core/clients/cache.ts";
 import { DEPLOYED, readEnvironment, wire } from "../runtime/compose.ts";
 import {
@@ -76,6 +77,7 @@ export async function composeSweep(
     instances: createSweepInstancesClient(ec2),
     images: createImageSurvey(ec2, clock),
     snapshots: createExpiringSnapshots(ec2, config.name),
+    backupsOf: (key: string) => listVolumeBackups(ec2, config.name, key),
     control: createControl(documents, table, clock, config.mode),
     sites: createSites(connectSystemsManager(wiring), config.groups, clock),
     probe: wiring.probe,

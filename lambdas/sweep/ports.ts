@@ -5,6 +5,7 @@ import type {
   Instance,
   InstanceStatus,
   LifecycleHook,
+  VolumeBackup,
 } from "../../core/cluster/ports/aws.ts";
 import type {
   Consul,
@@ -101,6 +102,7 @@ export interface SweepNomadClient
       | "copies"
       | "disk"
       | "job"
+      | "node"
       | "passesChecks"
       | "scale"
       | "scalings"
@@ -203,6 +205,8 @@ export interface SweepPorts {
   readonly services: Pick<ServicesRecord, "get">;
   readonly inventory: DataInventory;
   readonly snapshots: ExpiringSnapshots;
+  /** The backups of the kept volume with this key, the oldest first. Errors are a `PortError` of system `ec2`. */
+  readonly backupsOf: (key: string) => Promise<VolumeBackup[]>;
   readonly control: Pick<Control, "mode" | "modes">;
   readonly runs: SweepRuns;
   /** The queues of all flows. Errors are a `PortError` of system `sqs`. */

@@ -17,6 +17,7 @@ import { Faults } from "./faults.ts";
 import { expireSnapshots } from "./final-snapshots.ts";
 import { findFailingTasks } from "./health.ts";
 import { sendHints } from "./hints.ts";
+import { checkKeptVolumes } from "./kept-volumes.ts";
 import { takeInventory } from "./local-data.ts";
 import { checkNodePools } from "./node-pools.ts";
 import type { OverdueTick, SweepPorts, SweepRecordsClient } from "./ports.ts";
@@ -144,7 +145,12 @@ async function findProblems(
     servers && (await tryCall("Nomad's permission to scale jobs", () => ports.nomad.mayScale()));
   const findings = RULES.flatMap((rule) => rule(survey));
   let after = { ...memory, loneVoters };
+  let volumes = before.report?.volumes;
   const checks = awaitAll([
+    checkKeptVolumes(survey, volumes ?? [], faults, ports, tryCall).then((kept) => {
+      volumes = kept.reports.length > 0 ? kept.reports : undefined;
+      return sendHints(kept.findings, sweeper, tryRecordsCall);
+    }),
     checkShortGroups(survey, groups, before.shortGroups ?? [], faults, sweeper, tryCall).then(
       (short) => {
         after = { ...after, shortGroups: short.length > 0 ? short : undefined };
@@ -164,7 +170,7 @@ async function findProblems(
     }),
   ]);
   const [{ status }] = await Promise.allSettled([checks]);
-  const seen = { ...(servers && { servers, mayScale }), sites: survey.sites.report };
+  const seen = { ...(servers && { servers, mayScale }), sites: survey.sites.report, volumes };
   await remember(after, seen, status === "rejected");
   await checks;
 }

@@ -123,7 +123,7 @@ export interface MachineImage {
   /** All that its Nomad client is started with. @default what its introduction and this image say */
   readonly client?: NodeInput;
   /** Its Nomad client's host volumes, `meta` and `max_kill_timeout`. */
-  readonly offers?: Pick<NodeInput, "hostVolumes" | "meta" | "maxKillTimeoutSeconds">;
+  readonly offers?: Pick<NodeInput, "hostVolumes" | "mounts" | "meta" | "maxKillTimeoutSeconds">;
   /** Runs at each boot, and again until it succeeds. @returns the line for the console if it fails. */
   readonly install?: (instanceId: string) => string | undefined;
   /**

@@ -73,16 +73,25 @@ export function readStats(call: Call): Reply {
   const node = model.node(id);
   if (!node) throw new Refusal(404, `Unknown node ${id}`);
   if (!model.reaches(id)) throw new Refusal(404, "No path to node");
-  const UsedPercent = model.diskUsed(id);
-  const Used = (DISK_BYTES * UsedPercent) / 100;
-  const disk = { Available: DISK_BYTES - Used, Size: DISK_BYTES, Used, UsedPercent };
+  const root = { usedPercent: model.diskUsed(id), inodesUsedPercent: INODES_USED_PERCENT };
+  const statsOf = ({
+    usedPercent: UsedPercent,
+    inodesUsedPercent: InodesUsedPercent,
+  }: typeof root) => {
+    const Used = (DISK_BYTES * UsedPercent) / 100;
+    return { Available: DISK_BYTES - Used, Size: DISK_BYTES, Used, UsedPercent, InodesUsedPercent };
+  };
   const running = model.allocationsOn(id).filter(({ clientStatus }) => clientStatus === "running");
   const share = (of: "cpu" | "memoryMb"): number =>
     running.reduce((sum, { job }) => sum + usageOf(job)[of] / node.resources[of], IDLE_SHARE);
   const Total = node.resources.memoryMb * 2 ** 20;
   return {
     value: {
-      AllocDirStats: { ...disk, InodesUsedPercent: INODES_USED_PERCENT },
+      AllocDirStats: statsOf(root),
+      DiskStats: Object.entries({ "/": root, ...node.mounts }).map(([Mountpoint, usage]) => ({
+        Mountpoint,
+        ...statsOf(usage),
+      })),
       CPU: Array(CORES).fill({ TotalPercent: 100 * share("cpu") }),
       Memory: { Available: Math.round(Total * (1 - share("memoryMb"))), Total },
     },
@@ -176,7 +185,12 @@ function nodeJson(node: ModelNode): object {
     })),
     HTTPAddr: `${node.address}:4646`,
     HostVolumes: node.hostVolumes.length
-      ? Object.fromEntries(node.hostVolumes.map((Name) => [Name, { Name, ReadOnly: false }]))
+      ? Object.fromEntries(
+          node.hostVolumes.map((Name) => [
+            Name,
+            { Name, ReadOnly: false, ...(node.dynamicVolumes?.includes(Name) && { ID: node.id }) },
+          ]),
+        )
       : null,
     Meta: node.meta,
     NodeResources: resourcesJson(node.resources),

@@ -93,6 +93,7 @@ export class Registrations {
       meta: input.meta ?? {},
       resources: { cpu: 20_000, memoryMb: 60_000, diskMb: 60_000, ...input.resources },
       hostVolumes: input.hostVolumes ?? [],
+      mounts: input.mounts,
       createIndex: ++this.#state.index,
       status,
       statusUpdatedAt: now,

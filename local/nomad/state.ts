@@ -178,7 +178,10 @@ export interface ModelNode {
   readonly attributes: Readonly<Record<string, string>>;
   readonly meta: Readonly<Record<string, string>>;
   readonly resources: Resources;
-  readonly hostVolumes: readonly string[];
+  hostVolumes: readonly string[];
+  /** Those of `hostVolumes` that are dynamic. Such a volume takes the place of a static one of its name. */
+  dynamicVolumes?: readonly string[];
+  readonly mounts?: NodeInput["mounts"];
   readonly createIndex: number;
   status: "initializing" | "ready" | "down" | "disconnected";
   statusUpdatedAt: Date;
@@ -213,6 +216,8 @@ export interface NodeInput {
   /** @default room for 200 allocations of Nomad's default size */
   readonly resources?: Partial<Resources>;
   readonly hostVolumes?: readonly string[];
+  /** The file systems beside the root disk, by mount point. */
+  readonly mounts?: Readonly<Record<string, { usedPercent: number; inodesUsedPercent: number }>>;
   /** @default "dc1" */
   readonly datacenter?: string;
   /** @default "default" */

@@ -7,6 +7,7 @@ import { Template } from "aws-cdk-lib/assertions";
 import { Metric } from "aws-cdk-lib/aws-cloudwatch";
 import { createMessage, generateKey, sign } from "openpgp";
 import { describe, expect, it, onTestFinished, vi } from "vitest";
+import { checkSettings } from "../../cli/deploy/account.ts";
 import { checkMachines } from "../../cli/deploy/machines.ts";
 import { withProgress } from "../../cli/deploy/watch.ts";
 import { connectTable } from "../../cli/deployment.ts";
@@ -22,7 +23,7 @@ import { ID, record, startCliWorld } from "../helpers/cli.ts";
 import { LAUNCH_HOOK } from "../helpers/launches.ts";
 import { REPOSITORY } from "../helpers/samples.ts";
 import { drover } from "./in-process.ts";
-import { release, set, shop } from "./plan/shop.ts";
+import { release, set, shop, withKept } from "./plan/shop.ts";
 
 describe("the checks before the first stack", () => {
   const ZONES = ["a", "b", "c"].map((letter) => `eu-central-1${letter}`);
@@ -57,6 +58,28 @@ describe("the checks before the first stack", () => {
   };
   const PINNED = { "cluster.servers.imageId": "ami-0a1b2c3d4e5f60718" };
   const image = (Architecture) => ({ DescribeImages: { Images: [{ Architecture }] } });
+
+  it.each([
+    [ZONES.slice(1), /^error: cluster.pools.orders: .* in eu-central-1a\./],
+    [ZONES.slice(0, 1), /^$/],
+  ])(
+    "judge a kept pool whose type is in %j by its own zone, also after an edit",
+    async (zones, expected) => {
+      const InstanceTypeOfferings = [...offered(), ...offered(zones, ["r8g.large"])];
+      const edit = withKept({ instanceTypes: ["r8g.large"] });
+      expect(
+        await check({ DescribeInstanceTypeOfferings: { InstanceTypeOfferings } }, edit),
+      ).toMatch(expected);
+      const afterEditOf = (path: string) =>
+        checkSettings({ deployed: [], wanted: [] }, shop(set(edit)), [{ path }]).then(
+          () => "",
+          ({ message }) => `error: ${message}`,
+        );
+      for (const field of ["", ".zone", ".instanceTypes"])
+        expect(await afterEditOf(`cluster.pools.orders${field}`)).toMatch(expected);
+      expect(await afterEditOf("cluster.pools.db.instanceTypes")).toBe("");
+    },
+  );
 
   it.each([
     ["nothing in a usual account", {}, /^$/],

@@ -1,6 +1,8 @@
 import { groupName } from "../../core/contracts/config/cluster.ts";
-import { keptVolumesOf } from "../../core/contracts/config/volumes.ts";
-import { KEPT_VOLUME_FAILURE } from "../../core/contracts/stored/local-data.ts";
+import { allKeptVolumes, backupsOf, keptVolumesOf } from "../../core/contracts/config/volumes.ts";
+import { DEPLOYMENT_TAG } from "../../core/contracts/names.ts";
+import { failedVolumeService } from "../../core/contracts/stored/kept-volumes.ts";
+import { KEPT_VOLUME_FAILURE, KEPT_VOLUME_TAGS } from "../../core/contracts/stored/local-data.ts";
 import type { ServerCluster } from "../../local/servers/cluster.ts";
 
 /** A pool's kept EBS volume, and what infra/machines/mount-kept-volumes.sh does with it. */
@@ -8,6 +10,9 @@ export class KeptDisk {
   /** EC2 releases a volume only when this instance is terminated. */
   holder: string | undefined;
   isDamaged = false;
+  readonly usage = { usedPercent: 20, inodesUsedPercent: 1 };
+  /** What becomes of AWS Backup's next snapshots. */
+  backupState: "completed" | "pending" | "error" | "none" = "completed";
   readonly #world: ServerCluster;
 
   constructor(world: ServerCluster) {
@@ -21,6 +26,54 @@ export class KeptDisk {
       return `${KEPT_VOLUME_FAILURE}vol-1 is still attached to ${this.holder}`;
     this.holder = id;
     return this.isDamaged ? `${KEPT_VOLUME_FAILURE}vol-1 has no readable file system` : undefined;
+  }
+
+  /** What watch-kept-volumes.sh tells Consul when the file system fails on its holder, or works again. */
+  setFailed(path: string, isFailed = true): void {
+    const { consul } = this.#world;
+    const agent = consul.members.agents.get(this.holder);
+    const id = failedVolumeService(path);
+    agent.services = agent.services.filter((each) => each.id !== id);
+    agent.checks.delete(`service:${id}`);
+    if (isFailed) {
+      agent.services = [
+        ...agent.services,
+        { id, name: "drover-failed-volume", port: 0, tags: [], meta: {} },
+      ];
+      consul.setCheck(this.holder, { id: `service:${id}`, serviceId: id, status: "critical" });
+    }
+    consul.members.syncIn(agent, [1, 1]);
+  }
+}
+
+/** AWS Backup: each snapshot begins at the end of its start window, takes half an hour, and expires by age alone. */
+export function startBackups(world: ServerCluster): void {
+  const { clock, config, aws } = world;
+  const { all } = aws.ec2.snapshots;
+  for (const { pool, volume, key } of allKeptVolumes(config)) {
+    const { hours, days } = backupsOf(volume);
+    const tags = {
+      [DEPLOYMENT_TAG]: config.name,
+      [KEPT_VOLUME_TAGS.key]: key,
+      Name: groupName(config.name, pool.name),
+    };
+    const Tags = Object.entries(tags).map(([Key, Value]) => ({ Key, Value }));
+    const take = (number: number) => {
+      clock.in(hours * 3_600, () => take(number + 1));
+      const { backupState } = keptDiskOf(world, pool.name);
+      if (backupState === "none") return;
+      const SnapshotId = `snap-${key}${number}`;
+      all.set(SnapshotId, {
+        SnapshotId,
+        VolumeId: `vol-${key}`,
+        StartTime: clock.now(),
+        Tags,
+        State: "pending",
+      });
+      clock.in(1_800, () => Object.assign(all.get(SnapshotId), { State: backupState }));
+      clock.in(days * 86_400, () => all.delete(SnapshotId));
+    };
+    if (days > 0) clock.in((hours + 1) * 3_600, () => take(0));
   }
 }
 

@@ -4,7 +4,12 @@ import { describe } from "../../cli/init-file.ts";
 import { introductionsPath, nomadDatacenter } from "../../core/contracts/config/cluster.ts";
 import { functionsOf } from "../../core/contracts/config/index.ts";
 import { nodePoolOf } from "../../core/contracts/config/pools.ts";
-import { keptMountsOf, SIZE_WITH_STANDBY } from "../../core/contracts/config/volumes.ts";
+import {
+  keptMountsOf,
+  keptVolumesOf,
+  SIZE_WITH_STANDBY,
+  volumePath,
+} from "../../core/contracts/config/volumes.ts";
 import type { MetricName } from "../../core/contracts/names.ts";
 import { KEPT_MOUNTS_META } from "../../core/contracts/stored/local-data.ts";
 import type { AlarmName } from "../../infra/constructs/alarm-table.ts";
@@ -12,7 +17,7 @@ import type { MachineImage } from "../../local/machines/world.ts";
 import type { ServerCluster, ServerClusterOptions } from "../../local/servers/cluster.ts";
 import { SlackModel } from "../../local/slack.ts";
 import { stateChanges } from "./alarms.ts";
-import { keptDiskOf } from "./kept-volumes.ts";
+import { keptDiskOf, startBackups } from "./kept-volumes.ts";
 import { LAUNCH_HOOK, TERMINATE_HOOK } from "./launches.ts";
 import { Servers } from "./servers.ts";
 
@@ -120,6 +125,9 @@ export function setPoolImage(world: ServerCluster, pool: string, image: MachineI
     offers: {
       maxKillTimeoutSeconds: written.drain.maxKillTimeoutSeconds,
       hostVolumes: written.volumes.map(({ name }) => name),
+      mounts: Object.fromEntries(
+        keptVolumesOf(written).map((each) => [volumePath(each), disk.usage]),
+      ),
       meta: { ...written.meta, ...(kept && { [KEPT_MOUNTS_META]: JSON.stringify(kept) }) },
     },
     ...(disk && { mount: (id) => disk.mount(id) }),
@@ -127,8 +135,10 @@ export function setPoolImage(world: ServerCluster, pool: string, image: MachineI
   });
 }
 
-/** Creates the pools' Auto Scaling groups as their stack does. */
-export function createPools({ config, aws, group }: ServerCluster): void {
+/** Creates the pools' Auto Scaling groups and backup plans as their stack does. */
+export function createPools(world: ServerCluster): void {
+  const { config, aws, group } = world;
+  startBackups(world);
   for (const { name, minSize, maxSize, spotPercent, zone } of config.cluster.pools) {
     const { launchTemplate } = aws.autoScaling.createGroup({
       ...{ name: `${config.name}-${name}`, zones: zone ? [config.region + zone] : group.zones },

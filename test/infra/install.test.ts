@@ -15,6 +15,7 @@ import { dirname, join } from "node:path";
 import { afterAll, describe, expect, it, onTestFinished } from "vitest";
 import { DEPLOYMENT_TAG } from "../../core/contracts/names.ts";
 import { PROBE_IMAGE, PROBE_META } from "../../core/contracts/probe.ts";
+import { failedVolumeService } from "../../core/contracts/stored/kept-volumes.ts";
 import { KEPT_VOLUME_FAILURE, KEPT_VOLUME_TAGS } from "../../core/contracts/stored/local-data.ts";
 import { REPOSITORY } from "../helpers/samples.ts";
 import { cachedJq } from "./user-data/jq.ts";
@@ -231,6 +232,37 @@ describe("a kept volume", () => {
     );
   });
 
+  it("is grown once for each size, and reported for as long as it can't be written", () => {
+    const { machine } = install({ blkid: XFS });
+    machine.write("root/var/lib/drover/machine", "");
+    machine.write("root/etc/consul.d/90-drover.json", '{"acl": {"tokens": {"agent": "secret"}}}');
+    machine.write("bin/jq", '#!/bin/sh\nPATH=/usr/local/bin:/usr/bin exec jq "$@"');
+    const watch = (programs = {}) => {
+      const before = machine.calls().length;
+      const all = { mountpoint: "", sync: "", blockdev: "echo 1", curl: "cat", ...programs };
+      for (const [name, script] of Object.entries(all)) machine.play(name, script);
+      expect(machine.run("drover-watch-kept-volumes")).toMatchObject({ status: 0, stderr: "" });
+      return (
+        machine
+          .calls()
+          .slice(before)
+          .match(/xfs_growfs|\w*register/g) ?? []
+      );
+    };
+    expect([watch(), watch(), watch({ blockdev: "echo 2" })]).toEqual([
+      ["xfs_growfs"],
+      [],
+      ["xfs_growfs"],
+    ]);
+    for (const broken of [{ sync: "exit 1" }, { mountpoint: "exit 1" }])
+      expect([watch(broken), watch(), watch()]).toEqual([["register"], ["deregister"], []]);
+    expect(machine.calls()).toContain(`"ID":"${failedVolumeService("/srv/db")}"`);
+    expect(machine.calls()).not.toContain("secret");
+    // A standby.
+    machine.write("root/etc/fstab", "");
+    expect(watch({ mountpoint: "exit 1" })).toEqual([]);
+  });
+
   it("gives its containers the client's kill timeout at a reboot", () => {
     const { machine } = install({});
     expect(machine.read("etc/systemd/system/drover-containers.service")).toMatch(
@@ -302,6 +334,11 @@ describe("a kept volume", () => {
     [
       "is new beside a former one",
       { aws: "[ $3 != --filters ] || echo vol-0" },
+      "former volume vol-0",
+    ],
+    [
+      "comes from an old snapshot, beside a former one",
+      { described: { SnapshotId: "snap-1" }, blkid: XFS, aws: "[ $3 != --filters ] || echo vol-0" },
       "former volume vol-0",
     ],
     ["may have a former one", { aws: "[ $3 != --filters ] || exit 254" }, "can't be compared"],

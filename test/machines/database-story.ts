@@ -1,5 +1,5 @@
 import { execFileSync } from "node:child_process";
-import { readFileSync, writeFileSync } from "node:fs";
+import { readFileSync, truncateSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { beforeAll, expect, test } from "vitest";
 import { METRICS } from "../../core/contracts/names.ts";
@@ -21,7 +21,7 @@ import {
   untilPrinted,
 } from "./story/cluster.ts";
 import { awaitHistory } from "./story/replacements.ts";
-import { openShop, stepUnderOrders } from "./story/shop.ts";
+import { awaitShop, openShop, stepUnderOrders } from "./story/shop.ts";
 import { deploy, roll } from "./story/upgrade.ts";
 
 // The shop's PostgreSQL, unedited, on a kept volume. The rest of the shop runs on another client.
@@ -60,6 +60,14 @@ async function awaitReturn() {
   expect(nodes).toEqual(expect.arrayContaining(everywhere));
 }
 
+/** The volume `orders`: its device on the host, and its file and loop device outside. */
+async function volumeOn(id: string) {
+  const device = await on(id, `findmnt -no SOURCE ${ORDERS}`);
+  const image = imageOf(device.split("_").at(-1));
+  const [loop] = execFileSync("losetup", ["--associated", image], { encoding: "utf8" }).split(":");
+  return { device, image, loop };
+}
+
 /** XFS stops without writing what it has in memory. An ended host alone would unmount it cleanly. */
 async function losePower(id: string) {
   await on(id, `xfs_io -x -c shutdown ${ORDERS}`);
@@ -96,6 +104,68 @@ test("a job with a volume on two nodes is warned of, and the manual copies its d
   expect(await fromManual("sha256sum")).toContain("The copy is complete.");
   expect(await on(nodes[0], "stat -c '%s %u' /srv/notes/large")).toBe("20000000 70");
 });
+
+stepUnderOrders(
+  "the volume fills, the owner hears of it in time, and it grows without a restart",
+  async () => {
+    const id = nodes.at(-1);
+    const { ID, TaskStates } = await allocationOf("database");
+    const postmaster = () => on(id, `cat ${ORDERS}/postgres/postmaster.pid`);
+    const before = await postmaster();
+    await on(
+      id,
+      `fallocate -l $(($(df -m --output=avail ${ORDERS} | tail -1) - 40))MiB ${ORDERS}/ballast`,
+    );
+    await untilPrinted(/Kept volume orders of pool database is 9\d% full/, "status");
+    expect(await run("drover", "nodes")).toMatch(/kept volume orders: 9\d% used/);
+    expect(
+      await run("drover", "run", "diagnose-nodes", id, "--reason", "full", "--follow"),
+    ).toMatch(/kept volume orders: 9\d% used/);
+    await until(async () =>
+      expect(await (await fetch(`http://${HUB}/mails`)).text()).toContain(
+        "cluster.pools.database.volumes",
+      ),
+    );
+    await awaitShop();
+
+    const { image, loop } = await volumeOn(id);
+    truncateSync(image, 2 * 2 ** 30);
+    execFileSync("losetup", ["--set-capacity", loop]);
+    await untilPrinted(/kept volume orders: [45]\d% used/, "nodes");
+    expect(await run("drover", "status")).not.toContain("Kept volume");
+    expect(await allocationOf("database")).toMatchObject({ ID, TaskStates });
+    expect(await postmaster()).toBe(before);
+    await on(id, `rm ${ORDERS}/ballast`);
+  },
+);
+
+test("a dynamic volume that displaces a kept one is named", async () => {
+  const { ID } = await nodeOf(nodes.at(-1));
+  await api("nomad", "volume/host/create", {
+    Volume: { Name: "notes", PluginID: "mkdir", NodeID: ID },
+  });
+  await untilPrinted(/Kept volume notes of pool database is hidden/, "status");
+});
+
+stepUnderOrders("the file system fails, and the database returns on another machine", async () => {
+  const id = nodes.at(-1);
+  await on(id, `xfs_io -x -c shutdown ${ORDERS}`);
+  await untilPrinted(/Kept volume orders of pool database has failed/, "status");
+  await awaitReturn();
+  await awaitHistory(id, /volume-failed/);
+});
+
+// In a container, systemd makes no mount unit of fstab's line.
+stepUnderOrders(
+  "after a reboot without the mount, Nomad does not start, and the node is replaced",
+  async () => {
+    const id = nodes.at(-1);
+    await on(id, "systemd-run --on-active=1 systemctl reboot");
+    await until(() => on(id, "journalctl --boot --unit nomad | grep -i 'assertion failed'"));
+    expect(await on(id, `systemctl is-active nomad; ls -A ${ORDERS}`)).toBe("inactive");
+    await awaitReturn();
+  },
+);
 
 for (const [part, what, why] of [
   ["registry", "a registry that is away", /can't pull \S+shop:1/],
@@ -152,10 +222,8 @@ stepUnderOrders(
 
 test("with a damaged superblock the device stays unchanged, no node joins, and the history and an alarm say why", async () => {
   const id = nodes.at(-1);
-  const device = await on(id, `findmnt -no SOURCE ${ORDERS}`);
-  const image = imageOf(device.split("_").at(-1));
+  const { image, loop } = await volumeOn(id);
   await losePower(id);
-  const [loop] = execFileSync("losetup", ["--associated", image], { encoding: "utf8" }).split(":");
   // The kernel refuses the write until the host's mount has ended.
   await until(async () => writeFileSync(loop, Buffer.alloc(4_096), { flag: "r+", flush: true }));
   const next = await until(async () => {

@@ -102,6 +102,7 @@ async function serveNetwork(): Promise<void> {
       aws.ec2.interruptSpot(basename(url));
       return { body: "" };
     }
+    if (url === "/mails") return { body: JSON.stringify(aws.mails) };
     if (url.startsWith("/break/")) {
       broken = basename(url);
       return { body: "" };

@@ -99,3 +99,16 @@ it("the group has room for a standby, and only there may a drain change the size
   expect(await resize("production-database")).toBe("allowed");
   expect(await resize("production-default")).toBe("denied");
 });
+
+it("its backups are hourly and locked, and the role that expires them stays", () => {
+  expect(
+    ofType("Backup::BackupPlan").flatMap(({ Properties }) => Properties.BackupPlan.BackupPlanRule),
+  ).toMatchObject([{ ScheduleExpression: "cron(0 0/1 * * ? *)", StartWindowMinutes: 60 }]);
+  expect(ofType("Backup::BackupVault")[0].Properties.LockConfiguration).toEqual({
+    MinRetentionDays: 1,
+    ChangeableForDays: 3,
+  });
+  const role = ofType("IAM::Role").find(({ id }) => id.startsWith("Kept"));
+  const { Resources } = assembly.getStackByName("production-pools").template;
+  expect(Resources[role.id].DeletionPolicy).toBe("RetainExceptOnCreate");
+});

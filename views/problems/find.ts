@@ -15,7 +15,7 @@ import {
 } from "./deployment.ts";
 import type { Problem } from "./problem.ts";
 import { raftProblems, serverHealthProblems, startProblems } from "./servers.ts";
-import { dataProblems, lossProblems, serviceProblems } from "./services.ts";
+import { dataProblems, lossProblems, serviceProblems, volumeProblems } from "./services.ts";
 
 /**
  * All problems, the worst first. The servers' health and the first start come first, since they explain most other problems.
@@ -27,11 +27,12 @@ export function findProblems(
   now: Date,
 ): Problem[] {
   const { services, control } = cluster.sources;
-  const { short = [], data = [], losses = [] } = control.value ?? {};
+  const { short = [], data = [], losses = [], sweep } = control.value ?? {};
   const others = [
     ...raftProblems(cluster),
     ...lossProblems(losses),
     ...deploymentProblems(cluster, now),
+    ...volumeProblems(sweep),
     ...serviceProblems(services.value?.services ?? [], [...cluster.records.values()], short, now),
     ...platformProblems(cluster),
     ...dataProblems(data),

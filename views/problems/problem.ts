@@ -34,6 +34,7 @@ export type ProblemCode =
   | "platform-job"
   | "local-data"
   | "lost-data"
+  | "kept-volume"
   | "credential"
   | "run"
   | "stuck"

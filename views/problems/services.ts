@@ -4,8 +4,10 @@ import type { DataLoss } from "../../core/contracts/stored/local-data.ts";
 import type { NodeItem } from "../../core/contracts/stored/node-item.ts";
 import { faultsOf, rowKey, type ServiceRow } from "../../core/contracts/stored/services.ts";
 import type { ShortService } from "../../core/contracts/stored/sweep-item.ts";
+import type { SweepReport } from "../../core/contracts/stored/table.ts";
 import { listed, quoted } from "../../core/contracts/util/text.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
+import { volumeFaultsOf } from "../../core/data/kept-volumes.ts";
 import { statusOf } from "../../core/nodes/status.ts";
 import { isPlannedStop, lackingSince } from "../../core/services/outages.ts";
 import { causeOf, failingNodes } from "../failing-nodes.ts";
@@ -99,4 +101,20 @@ export function lossProblems(losses: readonly DataLoss[]): Problem[] {
     subject: { kind: "nodes", id },
     key: `lost-data@${id}`,
   }));
+}
+
+/** The faults of the kept volumes, as the last sweep has found them. */
+export function* volumeProblems(sweep: SweepReport | undefined): Iterable<Problem> {
+  if (!sweep) return;
+  for (const report of sweep.volumes ?? []) {
+    for (const [title, [worst]] of Map.groupBy(
+      volumeFaultsOf(report, sweep.at),
+      (each) => each.title,
+    )) {
+      if (!worst) continue;
+      const { isUrgent, why, command } = worst;
+      const subject = { kind: "nodes", id: report.instanceId } as const;
+      yield { code: "kept-volume", tone: isUrgent ? "bad" : "warn", title, why, command, subject };
+    }
+  }
 }

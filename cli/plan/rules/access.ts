@@ -94,6 +94,12 @@ export const ACCESS: Rules = {
       images: ifDropped((names, team) =>
         warning(`The pipelines of ${team} can no longer push to ${names}.`),
       ),
+      createHostVolumes: ({ to, entry }) =>
+        warning(
+          to
+            ? `The members of ${entry} can displace any team's kept volume with a dynamic host volume.`
+            : `The members of ${entry} can't create dynamic host volumes.`,
+        ),
       hostVolumes: ifDropped((names, team) =>
         warning(`${team} can no longer submit jobs that mount ${names}.`),
       ),

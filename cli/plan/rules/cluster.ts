@@ -114,6 +114,24 @@ export const CLUSTER: Rules = {
           `Nobody can delete a new snapshot for ${after.cluster?.backup.retentionDays} days, not even the root user.`,
         )
       : warning("Whoever may change the bucket's policy can delete new snapshots."),
+  "cluster.backup.vaultLock": ({ from, to }) => {
+    if (from === "compliance")
+      return confirm(
+        "AWS lifts this lock only within its first three days. After them, the stack Pools fails to deploy, and is rolled back.",
+      );
+    if (!to) return warning("The backups of the kept volumes can be deleted before they expire.");
+    return confirm(
+      to === "compliance"
+        ? "Nobody can delete a backup of a kept volume before it expires, not even the root user. After three days the lock is permanent, and prevents a rollback to 0.7.0."
+        : "A backup of a kept volume can be deleted before it expires only after an administrator has lifted the lock.",
+    );
+  },
+  "cluster.backup.copyVaultArn": ({ to }) =>
+    warning(
+      to
+        ? "Whoever owns that vault gets the data of the kept volumes. A copy to another account needs a customer-managed key: drover docs database protect-the-backups."
+        : "New backups of the kept volumes are no longer copied.",
+    ),
   // No verdict here: ../versions.ts judges the versions, since the servers can run other versions even if the file is unchanged.
   "cluster.software": () => undefined,
   ...under(

@@ -176,7 +176,7 @@ export const POOLS: Rules = {
     instanceTypes: machines,
     attributes: together("architecture cpus memoryGigabytes", machines),
     volumes: together(
-      "name gigabytes ephemeral keep path fromSnapshot backupDays",
+      "name gigabytes ephemeral keep path fromSnapshot backupDays backupHours iops throughput",
       ofPool(judgeVolumes),
     ),
     zone: ofPool(judgeZone),

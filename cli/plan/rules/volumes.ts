@@ -1,6 +1,7 @@
 import type { Pool } from "../../../core/contracts/config/pools.ts";
 import {
-  DEFAULT_BACKUP_DAYS,
+  backupsOf,
+  GP3_BASELINE,
   keptVolumeKey,
   keptVolumesOf,
   type Volume,
@@ -103,7 +104,7 @@ function judgeInstanceVolumes(old: Pool, pool: Pool): Effect[] {
 
 function judgeKeptVolume(old: Volume, pool: Pool, comparison: Comparison): Effect[] {
   const volume = volumeOfSameName(pool, old);
-  const { name, gigabytes, backupDays: oldDays = DEFAULT_BACKUP_DAYS } = old;
+  const { name, gigabytes } = old;
   if (!volume?.keep)
     return [
       confirm(`The next instance does not attach the kept volume ${name}, which ${STAYS_IN_AWS}.`),
@@ -113,23 +114,49 @@ function judgeKeptVolume(old: Volume, pool: Pool, comparison: Comparison): Effec
     const next = `With the next replacement of the node, its jobs start on ${describeVolume(pool, volume, comparison)}`;
     return [confirm(`${next}. The current volume ${STAYS_IN_AWS}.`)];
   }
-  const { backupDays: days = DEFAULT_BACKUP_DAYS } = volume;
+  const rates = (["iops", "throughput"] as const).filter((rate) => volume[rate] !== old[rate]);
   return [
     volume.gigabytes < gigabytes &&
       refused(`EBS can't shrink ${name}. Keep ${gigabytes} GB, or copy the data to a new volume.`),
     volume.gigabytes > gigabytes &&
+      warning(`${name} and its file system grow in place, and can't shrink again.`),
+    ...rates.map((rate) =>
       warning(
-        `${name} grows in place, but its file system grows only when the node is next replaced.`,
+        volume[rate]
+          ? `The ${rate} of ${name} becomes ${volume[rate]} in place.`
+          : `${name} may keep its ${rate}: write ${GP3_BASELINE[rate]} to lower that.`,
       ),
+    ),
+    (volume.gigabytes > gigabytes || rates.length > 0) && MODIFICATION_LIMITS,
     volumePath(volume) !== volumePath(old) &&
       confirm(
         `The next instance mounts ${name} at ${volumePath(volume)}. A job that names ${volumePath(old)} would start on an empty directory.`,
       ),
+    ...judgeBackups(old, volume, comparison),
+  ].filter((each) => each !== false);
+}
+
+const MODIFICATION_LIMITS = warning(
+  "EBS takes four changes of a volume in 24 hours, each after the last has completed. That takes about six hours for a TiB, and a deployment waits for it.",
+);
+
+function judgeBackups(old: Volume, volume: Volume, { after }: Comparison): Effect[] {
+  const { name } = volume;
+  const [{ days: oldDays, hours: oldHours }, { days, hours }] = [backupsOf(old), backupsOf(volume)];
+  return [
+    days > 0 &&
+      hours !== oldHours &&
+      (hours > oldHours ? warning : safe)(`${name} is backed up every ${hours} h.`),
     days < oldDays &&
       warning(
         days ? `New backups of ${name} expire after ${days} days.` : `${name} gets no backups.`,
       ),
-    days > oldDays && safe(`New backups of ${name} are retained for ${days} days.`),
+    days > oldDays &&
+      (after.cluster?.backup.vaultLock === "compliance"
+        ? confirm(
+            `Nobody can delete a new backup of ${name} for ${days} days, not even the root user.`,
+          )
+        : safe(`New backups of ${name} are retained for ${days} days.`)),
   ].filter((each) => each !== false);
 }
 

@@ -17,8 +17,10 @@ const SYSTEM = "ec2";
 /** Takes the final snapshots of a deployment's instances. */
 export function createFinalSnapshots(client: EC2Client, deployment: string): FinalSnapshots {
   return {
-    find: (key) =>
-      listSnapshots(client, { [SNAPSHOT_TAGS.deployment]: deployment, [SNAPSHOT_TAGS.key]: key }),
+    async find(key) {
+      const tags = { [SNAPSHOT_TAGS.deployment]: deployment, [SNAPSHOT_TAGS.key]: key };
+      return (await listSnapshots(client, tags)).map(readSnapshot);
+    },
     async create(id, key, expiresAt) {
       const persistent = await listPersistentVolumes(client, id);
       const Tags = [
@@ -48,7 +50,8 @@ export function createExpiringSnapshots(client: EC2Client, deployment: string): 
   const isGoneOrUsed = (error: unknown): boolean =>
     isNamed(error, "InvalidSnapshot.NotFound") || isNamed(error, "InvalidSnapshot.InUse");
   return {
-    list: () => listSnapshots(client, { [SNAPSHOT_TAGS.deployment]: deployment }),
+    list: async () =>
+      (await listSnapshots(client, { [SNAPSHOT_TAGS.deployment]: deployment })).map(readSnapshot),
     delete: (SnapshotId) =>
       sdkCallOr(SYSTEM, "ec2:DeleteSnapshot", isGoneOrUsed, false, async () => {
         await client.send(new DeleteSnapshotCommand({ SnapshotId }));
@@ -68,10 +71,11 @@ function listPersistentVolumes(client: EC2Client, id: InstanceId): Promise<strin
   });
 }
 
-function listSnapshots(
+/** The account's snapshots that have all of these tags. */
+export function listSnapshots(
   client: EC2Client,
   tags: Readonly<Record<string, string>>,
-): Promise<DiskSnapshot[]> {
+): Promise<Snapshot[]> {
   const Filters = Object.entries(tags).map(([key, value]) => ({
     Name: `tag:${key}`,
     Values: [value],
@@ -81,9 +85,7 @@ function listSnapshots(
       { client, pageSize: 1_000 },
       { OwnerIds: ["self"], Filters },
     );
-    return (await Array.fromAsync(pages)).flatMap(({ Snapshots = [] }) =>
-      Snapshots.map(readSnapshot),
-    );
+    return (await Array.fromAsync(pages)).flatMap(({ Snapshots = [] }) => Snapshots);
   });
 }
 

@@ -1,24 +1,19 @@
 import * as z from "zod";
-import type { NodeDisk, Nomad } from "../../cluster/ports/cluster.ts";
+import type { ClientDisks, NodeDisk, Nomad } from "../../cluster/ports/cluster.ts";
 import type { NomadNodeId } from "../../contracts/ids.ts";
 import { PortError } from "../../engine/ports/index.ts";
 import type { ApiHttp } from "../http/api.ts";
 
 /**
- * Asks a Nomad client, through the servers, for the usage of its allocation disk.
+ * Asks a Nomad client, through the servers, for the usage of its disks.
  * @returns undefined if no response arrives soon. One unreachable client is not a Nomad outage, and other calls detect
  * outages.
  */
-export async function readDisk(http: ApiHttp, id: NomadNodeId): Promise<NodeDisk | undefined> {
+export async function readDisk(http: ApiHttp, id: NomadNodeId): Promise<ClientDisks | undefined> {
   try {
-    const disk = await readStats(http, id);
-    return (
-      disk && {
-        freeMegabytes: Math.floor(disk.Available / 2 ** 20),
-        usedPercent: Math.floor(disk.UsedPercent),
-        inodesUsedPercent: Math.floor(disk.InodesUsedPercent),
-      }
-    );
+    const stats = await readStats(http, id);
+    const mounts = new Map(stats?.DiskStats?.map((each) => [each.Mountpoint, usageOf(each)]));
+    return stats && { ...usageOf(stats.AllocDirStats), mounts };
   } catch (error) {
     if (error instanceof PortError) return undefined;
     throw error;
@@ -62,7 +57,7 @@ export function createDiskCollection(
         `Nomad does not know node ${id}, or has no disk statistics for it`,
       );
     const live = all.filter(({ clientStatus }) => !ENDED.includes(clientStatus)).length;
-    const { UsedPercent: used, InodesUsedPercent: inodes } = disk;
+    const { UsedPercent: used, InodesUsedPercent: inodes } = disk.AllocDirStats;
     const usage = [
       ["gc_disk_usage_threshold", used, `the client's disk is ${Math.ceil(used)}% full`],
       ["gc_inode_usage_threshold", inodes, `the client uses ${Math.ceil(inodes)}% of its inodes`],
@@ -78,20 +73,30 @@ export function createDiskCollection(
 
 const ENDED: readonly string[] = ["complete", "failed", "lost"];
 
-const Stats = z.object({
-  AllocDirStats: z.object({
-    // 0 if the client could not measure it.
-    Size: z.number().positive(),
-    Available: z.number(),
-    UsedPercent: z.number(),
-    InodesUsedPercent: z.number(),
-  }),
+const Usage = z.object({
+  Available: z.number(),
+  UsedPercent: z.number(),
+  InodesUsedPercent: z.number(),
 });
+
+const Stats = z.object({
+  // The size is 0 if the client could not measure it.
+  AllocDirStats: Usage.extend({ Size: z.number().positive() }),
+  DiskStats: z.array(Usage.extend({ Mountpoint: z.string() })).nullish(),
+});
+
+function usageOf(disk: z.infer<typeof Usage>): NodeDisk {
+  return {
+    freeMegabytes: Math.floor(disk.Available / 2 ** 20),
+    usedPercent: Math.floor(disk.UsedPercent),
+    inodesUsedPercent: Math.floor(disk.InodesUsedPercent),
+  };
+}
 
 async function readStats(
   http: ApiHttp,
   id: NomadNodeId,
-): Promise<z.infer<typeof Stats>["AllocDirStats"] | undefined> {
+): Promise<z.infer<typeof Stats> | undefined> {
   const call = { path: "/v1/client/stats", query: { node_id: id }, singleTryTimeoutSeconds: 2 };
-  return (await http.read({ method: "GET", ...call }, Stats))?.value.AllocDirStats;
+  return (await http.read({ method: "GET", ...call }, Stats))?.value;
 }

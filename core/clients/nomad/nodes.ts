@@ -217,6 +217,8 @@ const Node = z.object({
   Meta: Texts,
   Events,
   Drivers,
+  /** Only a dynamic volume has an id. */
+  HostVolumes: z.record(z.string(), z.object({ ID: z.string().optional() })).nullish(),
   /** With the port. */
   HTTPAddr: z.string().nullish(),
   DrainStrategy: z
@@ -267,6 +269,9 @@ const NodeResponse = Node.transform((node): NomadNode => {
     ...(node.Meta?.[PROBE_META.key] === PROBE_META.value && { hasProbe: true }),
     ...(node.Meta?.[KEPT_MOUNTS_META] && {
       keptMounts: parseKeptMounts(node.Meta[KEPT_MOUNTS_META]),
+      staticVolumes: Object.entries(node.HostVolumes ?? {}).flatMap(([name, { ID }]) =>
+        ID ? [] : name,
+      ),
     }),
     createIndex: node.CreateIndex,
   };

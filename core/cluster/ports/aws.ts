@@ -263,3 +263,14 @@ export interface ClusterKeys {
    */
   serverToken(id: NodeId): Promise<string>;
 }
+
+/** A completed EBS snapshot of a kept volume. */
+export interface VolumeBackup {
+  readonly id: string;
+  /** The time of its data. */
+  readonly at: Date;
+  readonly volumeId: string;
+  /** The volume's `keptVolumeKey`, and its pool's group. */
+  readonly key: string;
+  readonly group: string | undefined;
+}

@@ -7,11 +7,17 @@ import type { Judged, NamedJob, TaskGroup, Workloads } from "./workloads.ts";
 /** `unknown`: a status that Drover does not know. docs/reference/healing-rules.md says what follows from each. */
 export type NomadNodeStatus = "initializing" | "ready" | "down" | "disconnected" | "unknown";
 
-/** The file system that holds a node's allocations. */
+/** The usage of a file system. */
 export interface NodeDisk {
   readonly freeMegabytes: number;
   readonly usedPercent: number;
   readonly inodesUsedPercent: number;
+}
+
+/** The file system that holds a client's allocations. */
+export interface ClientDisks extends NodeDisk {
+  /** All of the machine's file systems, by mount point. */
+  readonly mounts: ReadonlyMap<string, NodeDisk>;
 }
 
 /** The task drivers that a node has, and whether each is healthy. One that Nomad does not detect is missing. */
@@ -62,6 +68,8 @@ export interface NomadNode {
   readonly hasProbe?: true;
   /** The entries of `localData` that lie on its kept volumes, by its `meta`. */
   readonly keptMounts?: readonly string[];
+  /** With `keptMounts`: the names of the host volumes from its configuration that no dynamic volume has displaced. */
+  readonly staticVolumes?: readonly string[];
   /** Raft index of the node's registration. Of two nodes on one instance, the newer has the higher index. */
   readonly createIndex: number;
 }
@@ -168,7 +176,7 @@ export interface Nomad extends Workloads, TaskOutcomes, NodeProbes, Pick<SystemJ
   /** A node as the list shows it. Calls in the same tick of Node's event loop share a request. */
   listedNode(id: NomadNodeId): Promise<ListedNode | undefined>;
   /** Undefined when the client does not answer, for whatever reason. */
-  disk(id: NomadNodeId): Promise<NodeDisk | undefined>;
+  disk(id: NomadNodeId): Promise<ClientDisks | undefined>;
   /**
    * Why this client would garbage-collect an allocation's disk as soon as the allocation ends, before a replacement has
    * copied the disk. Returns a clause that names the setting to change, or undefined if the disk is safe. Nomad does not

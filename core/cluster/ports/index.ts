@@ -150,8 +150,8 @@ export interface DataInventory {
   update(revise: (stored: Inventory) => Promise<Inventory>): Promise<void>;
 }
 
-/** What a breaker counts: abandoned launches, replaced nodes, nodes just cordoned by healing, or nodes that failed a probe. */
-export type BreakerKind = "launch" | "replace" | "cordon" | "probe";
+/** What a breaker counts: abandoned launches, replaced nodes, nodes just cordoned by healing, nodes that failed a probe, or nodes replaced for a failed mount. */
+export type BreakerKind = "launch" | "replace" | "cordon" | "probe" | "mount";
 
 export interface BreakerLimit {
   /** The maximum number of nodes within the window. */

@@ -105,7 +105,9 @@ export const Cluster = z.strictObject({
     "The [datacenter](../getting-started/bring-your-jobs.md#datacenters) that jobs name in `datacenters`. Without it, the Region. Consul's is always the Region.",
   ),
   servers: Servers.prefault({}).describe("The servers of Nomad, Consul and Vault."),
-  backup: Backup.prefault({}).describe("The [snapshots](../tasks/backup.md) of the servers' data."),
+  backup: Backup.prefault({}).describe(
+    "The [snapshots](../tasks/backup.md) of the servers' data, and the vault of the kept volumes.",
+  ),
   multiRegionSealKey: z
     .boolean()
     .optional()

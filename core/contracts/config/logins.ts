@@ -99,6 +99,12 @@ const Team = z.strictObject({
     .describe(
       "The [host volumes](../getting-started/bring-your-jobs.md#host-volumes) that its jobs may mount.",
     ),
+  createHostVolumes: z
+    .boolean()
+    .optional()
+    .describe(
+      "Whether its members may create dynamic host volumes, with which they [can displace a kept volume](security.md#kept-volumes).",
+    ),
 });
 export type Team = z.infer<typeof Team>;
 

@@ -242,18 +242,26 @@ export function nodePoolOf({ name, nodePool = name }: Pick<Pool, "name" | "nodeP
  * node with a volume of that name, even an empty volume.
  */
 export function checkKeptNames(pools: readonly Pool[], context: z.RefinementCtx): void {
-  for (const [index, pool] of pools.entries()) {
-    for (const { name } of keptVolumesOf(pool)) {
+  for (const { pool, other, name } of findNameClashes(pools)) {
+    const message = `pool ${other.name} has a volume ${name} without \`keep\` in the same node pool, so a job could start there without its data: rename one of them`;
+    context.addIssue({ code: "custom", path: [pools.indexOf(pool), "volumes"], message });
+  }
+}
+
+/** The kept volumes that `checkKeptNames` rejects, each with the `other` pool that has its name. */
+export function findNameClashes(
+  pools: readonly Pool[],
+): { pool: Pool; other: Pool; name: string }[] {
+  return pools.flatMap((pool) =>
+    keptVolumesOf(pool).flatMap(({ name }) => {
       const other = pools.find(
         (each) =>
           nodePoolOf(each) === nodePoolOf(pool) &&
           each.volumes.some((volume) => volume.name === name && !volume.keep),
       );
-      if (!other) continue;
-      const message = `pool ${other.name} has a volume ${name} without \`keep\` in the same node pool, so a job could start there without its data: rename one of them`;
-      context.addIssue({ code: "custom", path: [index, "volumes"], message });
-    }
-  }
+      return other ? { pool, other, name } : [];
+    }),
+  );
 }
 
 /** The architecture of a group's machines. */

@@ -1,10 +1,17 @@
 import { createHash } from "node:crypto";
 import * as z from "zod";
 import { encodeMount } from "../stored/local-data.ts";
+import { oneOf } from "./fields.ts";
 import { HostVolumeName } from "./host-volumes.ts";
 
-/** The default of `backupDays`: how long AWS Backup retains the daily snapshots of a kept volume. */
-export const DEFAULT_BACKUP_DAYS = 14;
+/** The default of `backupDays`: how long AWS Backup retains the snapshots of a kept volume. */
+const DEFAULT_BACKUP_DAYS = 14;
+const DEFAULT_BACKUP_HOURS = 24;
+
+/** What every gp3 volume has without extra charge: IOPS, and MiB/s. */
+export const GP3_BASELINE = { iops: 3_000, throughput: 125 } as const;
+const MAX_IOPS_PER_GIGABYTE = 500;
+const IOPS_PER_THROUGHPUT = 4;
 
 /** The maximum size of a kept pool's Auto Scaling group: its node, and the standby that is about to replace it. */
 export const SIZE_WITH_STANDBY = 2;
@@ -80,16 +87,47 @@ const Volume = z
       .max(3_650)
       .optional()
       .describe(
-        `With \`keep\`: how long its daily backups are retained. Without it, ${DEFAULT_BACKUP_DAYS}. With 0 it has none.`,
+        `With \`keep\`: how long its backups are retained. Without it, ${DEFAULT_BACKUP_DAYS}. With 0 it has none.`,
       ),
+    backupHours: oneOf([1, 2, 3, 4, 6, 8, 12, 24], "must be 1, 2, 3, 4, 6, 8, 12 or 24")
+      .optional()
+      .describe(
+        `With \`keep\`: the hours between its [backups](../tasks/database.md#backups). Without it, ${DEFAULT_BACKUP_HOURS}.`,
+      ),
+    iops: z
+      .int()
+      .min(GP3_BASELINE.iops)
+      .max(80_000)
+      .optional()
+      .describe(`With \`keep\`: its provisioned IOPS. Without it, ${GP3_BASELINE.iops}.`),
+    throughput: z
+      .int()
+      .min(GP3_BASELINE.throughput)
+      .max(2_000)
+      .optional()
+      .describe(`With \`keep\`: its throughput in MiB/s. Without it, ${GP3_BASELINE.throughput}.`),
   })
   .superRefine((volume, context) => {
     const refuse = (field: keyof typeof volume, message: string) =>
       context.addIssue({ code: "custom", path: [field], message });
     if (volume.keep && volume.ephemeral) refuse("ephemeral", "contradicts `keep`: remove one");
-    for (const field of ["path", "fromSnapshot", "backupDays"] as const) {
+    for (const field of [
+      "path",
+      "fromSnapshot",
+      "backupDays",
+      "backupHours",
+      "iops",
+      "throughput",
+    ] as const) {
       if (!volume.keep && volume[field] !== undefined) refuse(field, "needs `keep: true`");
     }
+    if (volume.backupHours && volume.backupDays === 0)
+      refuse("backupHours", "contradicts `backupDays: 0`: remove one");
+    const { gigabytes, iops = GP3_BASELINE.iops, throughput = GP3_BASELINE.throughput } = volume;
+    const maxIops = Math.max(GP3_BASELINE.iops, gigabytes * MAX_IOPS_PER_GIGABYTE);
+    if (iops > maxIops) refuse("iops", `EBS allows at most ${maxIops} for ${gigabytes} GB`);
+    if (throughput * IOPS_PER_THROUGHPUT > iops)
+      refuse("throughput", `needs \`iops\` of at least ${throughput * IOPS_PER_THROUGHPUT}`);
   });
 export type Volume = z.infer<typeof Volume>;
 
@@ -121,6 +159,29 @@ interface WithVolumes {
 
 export function keptVolumesOf({ volumes }: WithVolumes): Volume[] {
   return volumes.filter(({ keep }) => keep);
+}
+
+/** A deployment's kept volumes, each with its pool and its `keptVolumeKey`. */
+export function allKeptVolumes<Pool extends WithVolumes & Parameters<typeof keptVolumeKey>[0]>({
+  cluster,
+}: {
+  readonly cluster?: { readonly pools: readonly Pool[] } | undefined;
+}): { readonly pool: Pool; readonly volume: Volume; readonly key: string }[] {
+  return (cluster?.pools ?? []).flatMap((pool) =>
+    keptVolumesOf(pool).map((volume) => ({ pool, volume, key: keptVolumeKey(pool, volume) })),
+  );
+}
+
+export function hasKeptVolumes(config: Parameters<typeof allKeptVolumes>[0]): boolean {
+  return allKeptVolumes(config).length > 0;
+}
+
+/** How often a kept volume is backed up, and how long a backup is retained. With 0 days it has no backups. */
+export function backupsOf({
+  backupHours: hours = DEFAULT_BACKUP_HOURS,
+  backupDays: days = DEFAULT_BACKUP_DAYS,
+}: Volume): { readonly hours: number; readonly days: number } {
+  return { hours, days };
 }
 
 /** The volumes that are deleted with their instance, although they are not marked `ephemeral`. */

@@ -36,6 +36,7 @@ export interface News {
 }
 
 const FINISHED = "Nothing is left to do.";
+const NO_GROWTH = "Drover does not enlarge the volume by itself.";
 const KEEPS_RUNNING = "Everything keeps running.";
 const STAYS = "The node stays as it is.";
 const LEAVES_JOB = "Drover never reverts a job or retries a new version.";
@@ -162,6 +163,18 @@ export const NEWS = {
       needsYou: true,
     },
     "software-too-old": { says: "due for an upgrade", meanwhile: KEEPS_RUNNING, needsYou: true },
+    "volume-filling": { says: "a kept volume may fill up", meanwhile: NO_GROWTH, needsYou: true },
+    "volume-full": { says: "a kept volume is nearly full", meanwhile: NO_GROWTH, needsYou: true },
+    "volume-unusable": {
+      says: "a kept volume can't be used",
+      meanwhile: "Drover changes nothing on the volume.",
+      needsYou: true,
+    },
+    "volume-backup-too-old": {
+      says: "a kept volume's backup is overdue",
+      meanwhile: "Older backups keep expiring.",
+      needsYou: true,
+    },
     resolved: { says: "the fault is over", meanwhile: FINISHED, isEnd: true },
   },
   Rotation: {

@@ -64,11 +64,15 @@ export const FINDINGS = [
   "service-degraded",
   /** A service that was reported as down or degraded has recovered, or was stopped. */
   "service-recovered",
-  /** These four name a subject of the sweep's alarm with the same name. */
+  /** These eight name a subject of the sweep's alarm with the same name. */
   "group-short",
   "node-left-pool",
   "image-too-old",
   "software-too-old",
+  "volume-filling",
+  "volume-full",
+  "volume-unusable",
+  "volume-backup-too-old",
   /** A finding with a `subject` no longer applies. */
   "resolved",
 ] as const;
@@ -78,7 +82,7 @@ export const FindingDetail = z.object({
   group: GroupName.optional(),
   /** The affected job, with its namespace unless that is `default`. */
   job: z.string().optional(),
-  /** The group, instance, server or program of a fault that lasts until the finding `resolved`. */
+  /** The group, instance, server, volume or program of a fault that lasts until the finding `resolved`. */
   subject: z.string().optional(),
   why: z.string(),
   /** A command that repairs the problem, or shows details. */

@@ -34,6 +34,22 @@ export const Backup = z.strictObject({
     .describe(
       "The mode of S3 Object Lock. With `compliance` nobody can delete a snapshot within `retentionDays`, not even the root user. With `governance`, whoever has `s3:BypassGovernanceRetention` or `s3:*` can. Without it the mode is `governance`, and the bucket's policy denies that bypass.",
     ),
+  vaultLock: z
+    .enum(["compliance", "governance"])
+    .optional()
+    .describe(
+      "[Locks the backups](../tasks/database.md#protect-the-backups) of the kept volumes until they expire. After three days, nobody can lift a lock in the mode `compliance`.",
+    ),
+  copyVaultArn: z
+    .string()
+    .regex(
+      /^arn:aws[a-z-]*:backup:[a-z0-9-]+:\d{12}:backup-vault:[\w-]{2,50}$/,
+      "must be the ARN of a backup vault, such as arn:aws:backup:eu-west-1:111111111111:backup-vault:copies",
+    )
+    .optional()
+    .describe(
+      "A vault in another Region or account, which gets [a copy of each backup](../tasks/database.md#protect-the-backups) of the kept volumes.",
+    ),
 });
 
 /** The bucket has a fixed name, so that a redeployed cluster finds the snapshots of its predecessor. */

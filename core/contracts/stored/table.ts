@@ -4,6 +4,7 @@ import type { RotationName } from "../config/rotation.ts";
 import { GroupName, NodeId, RunId, TickId } from "../ids.ts";
 import { ALL_FLOWS } from "../names.ts";
 import { Instant } from "../util/time.ts";
+import { VolumeReport } from "./kept-volumes.ts";
 import { Mode } from "./mode.ts";
 
 /** The attributes and indexes of Drover's one table. */
@@ -76,6 +77,7 @@ export const SweepReport = z.object({
   mayScale: z.boolean().optional(),
   ageing: z.array(Ageing).readonly().optional(),
   sites: z.array(SiteReport).readonly().optional(),
+  volumes: z.array(VolumeReport).readonly().optional(),
   /** Nomad's servers, for a console that can't reach them. */
   servers: z
     .array(
@@ -103,12 +105,13 @@ export function groupPartition(group: GroupName): string {
   return `group#${group}`;
 }
 
-/** The sort keys of a group's breakers for launches, replacements, cordons and failed probes. */
+/** The sort keys of a group's breakers for launches, replacements, cordons, failed probes and failed mounts. */
 export const BREAKER_SORT_KEYS = {
   launch: "launch-breaker",
   replace: "replace-breaker",
   cordon: "cordon-breaker",
   probe: "probe-breaker",
+  mount: "mount-breaker",
 } as const;
 
 /** The key of the item with the nodes whose disks a job has filled. */

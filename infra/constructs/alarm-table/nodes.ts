@@ -1,5 +1,13 @@
+import { hasKeptVolumes } from "../../../core/contracts/config/volumes.ts";
 import { FLOW_NAMES, METRICS } from "../../../core/contracts/names.ts";
 import { ALL_ENDED, type AlarmTable, ENDED, IN_WORK, OUTAGE } from "./entry.ts";
+
+const OF_KEPT_VOLUMES = {
+  of: ["sweep"],
+  isNeeded: hasKeptVolumes,
+  withinMinutes: 5,
+  commands: ["drover status"],
+} as const;
 
 /** Clients: their joins, drains, repairs and groups. */
 export const NODE_ALARMS = {
@@ -55,13 +63,37 @@ export const NODE_ALARMS = {
   "volume-not-mounted": {
     severity: "urgent",
     of: ["join-client"],
-    isNeeded: ({ groups }) => groups.some(({ keptMounts }) => keptMounts),
+    isNeeded: hasKeptVolumes,
     metric: METRICS.keptVolumeFailed,
     // It stays on from one failed launch to the next.
     withinMinutes: 60,
     means:
       "A new instance can't attach or mount its kept volume, so the jobs that use it are down. The instance's history has the error.",
     commands: [ENDED],
+  },
+  "volume-filling": {
+    ...OF_KEPT_VOLUMES,
+    severity: "routine",
+    metric: METRICS.volumeFilling,
+    means: "A kept volume is filling up, or its usage can't be read.",
+  },
+  "volume-full": {
+    ...OF_KEPT_VOLUMES,
+    severity: "urgent",
+    metric: METRICS.volumeFull,
+    means: "A kept volume is nearly full, so writes are about to fail.",
+  },
+  "volume-unusable": {
+    ...OF_KEPT_VOLUMES,
+    severity: "urgent",
+    metric: METRICS.volumeUnusable,
+    means: "A kept volume's file system has failed, or a dynamic host volume hides it.",
+  },
+  "volume-backup-too-old": {
+    ...OF_KEPT_VOLUMES,
+    severity: "routine",
+    metric: METRICS.volumeBackupTooOld,
+    means: "The backups of a kept volume are overdue.",
   },
   "introduction-intercepted": {
     severity: "urgent",

@@ -131,7 +131,10 @@ function rulesOf({ role, team }: Grant, { policy }: Options): string {
   const volumes = (team?.hostVolumes ?? []).map(
     (name) => `\nhost_volume "${aclPattern(name)}" {\n  policy = "write"\n}\n`,
   );
-  return policy(`nomad-${role}`).replaceAll("TEAM", team?.name ?? "") + volumes.join("");
+  const rules = policy(`nomad-${role}`).replaceAll("TEAM", team?.name ?? "") + volumes.join("");
+  return role === "team" && team?.createHostVolumes
+    ? rules.replace("capabilities = [", '$&"host-volume-create",')
+    : rules;
 }
 
 /** The fields of an auth method and of its `Config`, side by side. */

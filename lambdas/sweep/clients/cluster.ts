@@ -95,6 +95,7 @@ export function createSweepNomadClient(
     nodesWithAllocations: (pools) => cluster.nodes(pools, true),
     nodes: () => allNodes(http, NodeStub, { perPage: NODES_PER_PAGE }),
     place: (id) => readPlace(http, id),
+    node: (id) => readNode(http, id),
     disk: (id) => readDisk(http, id),
     hasNodeOn: async (id, hostNames) =>
       (await findNodes(id, hostNames)).some((node) => !isDownOrDisconnected(node)),

@@ -190,7 +190,7 @@ function startCommand(bin: string, args: string[], options) {
 }
 
 /** As `drover software` does after its downloads. */
-async function markSoftwareCopied(file: string): Promise<void> {
+export async function markSoftwareCopied(file: string): Promise<void> {
   const { bucket, copied } = softwareParameters("shop", archivesOf(readConfigFile(file)));
   const ssm = new SSM({});
   const { Parameter } = await ssm.getParameter({ Name: bucket });

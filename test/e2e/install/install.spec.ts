@@ -20,6 +20,7 @@ import { afterAll, describe, expect, it } from "vitest";
 import { FUNCTION_NAMES } from "../../../core/contracts/functions.ts";
 import { ACCOUNT, harmless, REGION, REPOSITORY } from "../machinery/processes.ts";
 import { itDeploysAsPlanned } from "./deployments.ts";
+import { itKeepsVolumes } from "./kept-volume.ts";
 import { copyRepository, npm, OF_NPM, pack, run } from "./tarball.ts";
 import { itCanBeUndone } from "./trial.ts";
 
@@ -209,3 +210,4 @@ describe.concurrent("the package", () => {
 
 itCanBeUndone(installs.get(WAYS[0][0]).bin, join(root, "trials"), SHELL.PATH);
 itDeploysAsPlanned(installs.get(WAYS[0][0]).bin, join(root, "deployments"), SHELL.PATH);
+itKeepsVolumes(installs.get(WAYS[0][0]).bin, join(root, "volumes"), SHELL.PATH);

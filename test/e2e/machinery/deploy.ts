@@ -222,6 +222,7 @@ function configuration(cluster: Cluster): ConfigInput {
 
 /** Types of resources that MiniStack refuses a whole template for. */
 const UNKNOWN = [
+  "AWS::Backup::BackupSelection",
   "AWS::EC2::EIP",
   "AWS::EC2::FlowLog",
   "AWS::EC2::NatGateway",

@@ -1,4 +1,5 @@
 import { writeFile } from "node:fs/promises";
+import { dirname, join } from "node:path";
 import { CreateAliasCommand, CreateKeyCommand, KMSClient } from "@aws-sdk/client-kms";
 import { sealKeyAlias } from "../../../core/contracts/config/cluster.ts";
 import { setUpRotationOverHttp } from "../../../local/vault/set-up.ts";
@@ -70,8 +71,8 @@ export async function startMiniStack(
   const env = emulatorEnvironment(endpoint, folder);
   const command = {
     name: "ministack",
-    command: program("ministack"),
-    args: [],
+    command: join(dirname(program("ministack")), "python"),
+    args: [join(import.meta.dirname, "ministack-with-volumes.py")],
     cwd: folder,
     env: {
       ...harmless(env, /^(AWS_\w+|NO_PROXY)$/i),

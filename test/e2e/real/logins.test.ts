@@ -76,7 +76,12 @@ beforeAll(async () => {
           { provider: "gitlab", repository: "acme/web/shop", branch: "main" },
         ],
       },
-      { name: "blog", groups: ["/teams/blog"], hostVolumes: ["cache", "mail_data"] },
+      {
+        name: "blog",
+        groups: ["/teams/blog"],
+        hostVolumes: ["cache", "mail_data"],
+        createHostVolumes: true,
+      },
     ],
     github: { issuer: `${issuer.address}/github`, ca },
     gitlab: { issuer: `${issuer.address}/gitlab`, ca },
@@ -296,6 +301,20 @@ test.for([
   const Job = { ID: "mail", Namespace: "blog", TaskGroups: [group] };
   expect(await statusOf("bob", "nomad", "jobs", { Job })).toBe(status);
 });
+
+test.for([
+  ["shop", true],
+  ["blog", false],
+])(
+  "a member of %s is forbidden to create a dynamic host volume: %s",
+  async ([Namespace, isForbidden]) => {
+    // Nomad checks the token before it refuses the missing name.
+    const status = await statusOf("bob", "nomad", `volume/host/create?namespace=${Namespace}`, {
+      Volume: { Namespace, PluginID: "mkdir" },
+    });
+    expect(status === 403).toBe(isForbidden);
+  },
+);
 
 test("only administrators manage the cluster, and a reader gets no logs", async () => {
   const [{ ID, NodeID }] = await root("nomad", "job/web/allocations?namespace=shop");

@@ -25,6 +25,9 @@ const TOLD_BY: Readonly<Record<string, RegExp>> = {
   outage:
     /\/(servers-without-leader|servers-degraded|(nomad|consul|vault)-unavailable|sweep-source-unread|snapshot-too-old|(start|server)-held-up)$/,
   software: /\/software-too-old$/,
+  "filling volume": /\/volume-filling$/,
+  "full volume": /\/volume-full$/,
+  backups: /\/volume-backup-too-old$/,
   image: /\/image-rejected$/,
 };
 

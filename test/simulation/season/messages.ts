@@ -28,6 +28,14 @@ const EXPECTED: Readonly<Record<string, Expected>> = {
     minutes: 65,
   },
   group: { start: "below the desired capacity.*NAME", end: `${OVER}group-short.*NAME` },
+  "filling volume": { start: "may fill up.*NAME", end: `${OVER}NAME/` },
+  "full volume": { start: "nearly full.*NAME", end: `${OVER}NAME/` },
+  // The harm's end is noticed every quarter of an hour.
+  backups: {
+    start: "backup is overdue.*NAME",
+    end: `${OVER}volume-backup-too-old.*NAME`,
+    mayEndEarly: true,
+  },
   software: { start: "due for an upgrade", end: `${OVER}software-too-old` },
   // These mails tell that patching has stopped, and that it works again in a later weekly window, with whichever image.
   image: {

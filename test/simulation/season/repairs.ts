@@ -2,6 +2,7 @@ import { hash } from "node:crypto";
 import { PLATFORM_NAMESPACE } from "../../../core/contracts/config/platform.ts";
 import type { Alarms } from "../../helpers/alarms.ts";
 import { DAY, HOUR, MINUTE, type SeasonCluster } from "./cluster.ts";
+import { wearVolume } from "./database.ts";
 import { CYCLE_DAYS, type Fault, victimIn } from "./faults.ts";
 import type { Functions } from "./functions.ts";
 import { Harms, harmsOf, softwareAgesAt } from "./harm.ts";
@@ -44,6 +45,7 @@ export class Repairs {
     }
     const [tried, broken] = [new Set<string>(), new Set<string>()];
     const agesAt = softwareAgesAt(world);
+    const volumeHarms = wearVolume(world, CYCLE_DAYS, () => functions.wake("clients", 20));
     let targets = 0;
     world.repeat(30, MINUTE, () => {
       const { minute, badImages, breakingImages, newestImage, nomad } = world;
@@ -53,6 +55,7 @@ export class Repairs {
         targets = nomad.serving("traefik", PLATFORM_NAMESPACE).length;
       }
       if (world.clock.now() >= agesAt) this.harms.see("software: a release is a year old", minute);
+      for (const harm of volumeHarms()) this.harms.see(harm, minute);
       alarms.put("platform", "HealthyHostCount", targets, minute);
       if (badImages.has(newestImage) && tried.has(newestImage))
         this.harms.see("image: the newest does not boot", minute);
