@@ -4,7 +4,12 @@ import { plain } from "../core/contracts/util/text.ts";
 import { UserError } from "../views/errors.ts";
 import { describeProblem } from "../views/problems/problem.ts";
 import { type ProblemList, readProblems } from "../views/problems/read.ts";
-import { dataProblems, lossProblems, serviceProblems } from "../views/problems/services.ts";
+import {
+  dataProblems,
+  lossProblems,
+  serviceProblems,
+  volumeProblems,
+} from "../views/problems/services.ts";
 import { openServices, type Services } from "../views/services.ts";
 import {
   readLosses,
@@ -43,11 +48,16 @@ export function readFromTable(table: TableConnection, now: Date): Reading {
     readSweep(table),
     readRuns(table).then((runs) => readDataWarnings(table, runs)),
     readLosses(table),
-  ]).then(([serviceList, unfinished, { short }, data, losses]): ProblemList => {
+  ]).then(([serviceList, unfinished, { short, sweep }, data, losses]): ProblemList => {
     const ofServices = serviceProblems(serviceList?.services ?? [], unfinished, short, now);
     const why = "no configuration names the deployment. Pass --config.";
     return {
-      problems: [...lossProblems(losses), ...ofServices, ...dataProblems(data)],
+      problems: [
+        ...lossProblems(losses),
+        ...volumeProblems(sweep),
+        ...ofServices,
+        ...dataProblems(data),
+      ],
       unread: [{ title: "Other problems", state: "not-asked", why }],
     };
   });

@@ -12,6 +12,8 @@ const USAGE_LIMITS = { filling: 80, full: 95 };
 /** A limit counts as reached until the usage is this far below it, since a database's log grows and shrinks. */
 const HYSTERESIS_PERCENT = 3;
 const UNREAD_SECONDS = 3_600;
+/** The time that a deployment has to roll the pool after a restore. */
+const RESTORE_SECONDS = 3_600;
 /** The time that healing has for a failed mount, before a person is called. */
 const HEALING_SECONDS = 900;
 /** For the start window of an hour, and for the snapshot to complete. */
@@ -49,7 +51,7 @@ export function* volumeFaultsOf(report: VolumeReport, now: Date): Iterable<Volum
     yield { ...fault("volume-unusable", "has failed", why), isUrgent: true, reportAt };
   }
   if (usage && reachedPercent >= USAGE_LIMITS.filling) {
-    const why = `${describeUsage(usage)}. Raise its gigabytes above ${gigabytes} in cluster.pools.${pool}.volumes, and run drover deploy.`;
+    const why = `${describeUsage(usage)}. Raise its gigabytes above ${gigabytes} in cluster.pools.${pool}.volumes, and run drover deploy. If the file system does not grow then, replace the node.`;
     const is = `is ${percentOf(usage)}% full`;
     if (reachedPercent >= USAGE_LIMITS.full)
       yield { ...fault("volume-full", is, why), isUrgent: true };
@@ -58,7 +60,10 @@ export function* volumeFaultsOf(report: VolumeReport, now: Date): Iterable<Volum
     const why = `The Nomad client of ${instanceId} has not reported its usage since ${formatTime(unreadSince)}. Check that it is mounted.`;
     yield fault("volume-filling", "is not measured", why);
   }
-  if (backups && isOverdue(backups)) {
+  if (report.former && secondsBetween(report.former.since, now) >= RESTORE_SECONDS) {
+    const why = `${instanceId} still has the former volume, which gets no backups. Finish the restore with drover deploy --roll, or take it back in the file.`;
+    yield fault("volume-backup-too-old", "is not in use", why);
+  } else if (backups && isOverdue(backups)) {
     const { newestAt, everyHours } = backups;
     const newest = newestAt
       ? `Its newest completed snapshot is from ${formatTime(newestAt)}`

@@ -13,7 +13,7 @@ import type { Blocked } from "./strategy.ts";
 // then. So a job returns to its kept volume only if no other node is feasible for the job, and if Nomad still wants to place
 // the job when the replacement joins.
 
-/** The downtime that a dry run announces. The replacement has to launch, boot, attach the volume and join. */
+/** The downtime that a dry run announces. The instance has to shut down, and its replacement to attach the volume and join. */
 export const KEPT_DOWNTIME =
   "down for about 5 minutes, until the new instance has attached the kept volume";
 

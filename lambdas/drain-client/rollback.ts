@@ -154,10 +154,11 @@ export function abort(pass: Pass, why: string): StepResult {
 }
 
 const SCHEDULED_PAUSE_SECONDS = 60;
+const REPEAT_SECONDS = 3_600;
 
 async function endAsDecided(
   pass: DrainPass,
-  { outcome, why }: { readonly outcome: Outcome; readonly why: string },
+  { outcome, why, at }: { readonly outcome: Outcome; readonly why: string; readonly at: Date },
 ): Promise<StepResult> {
   if (outcome !== "held-off") return finish(outcome, why);
   await undoCordon(pass);
@@ -166,7 +167,10 @@ async function endAsDecided(
   if (!pass.plan.intents.some(({ reason }) => reason === "health"))
     return conclude(pass, outcome, why);
   await releaseSlot.run(pass);
-  const then = `${why}; Drover tries again shortly before EC2's scheduled event`;
+  // The last attempt launches no standby. An attempt that has moved no allocation costs nothing to repeat.
+  const mayRepeat = pass.policies.disruption.keptMounts && !pass.record.progress.movingSince;
+  if (mayRepeat && secondsBetween(at, pass.now) >= REPEAT_SECONDS) cancelEnding(pass);
+  const then = `${why}; Drover tries again ${mayRepeat ? "after an hour" : "shortly before EC2's scheduled event"}`;
   return (await restoreCounts(pass)) ?? again(SCHEDULED_PAUSE_SECONDS, then);
 }
 

@@ -64,7 +64,7 @@ async function shrinkGroup(pass: DrainPass): Promise<void> {
     present.find(isInService) ??
     present[0];
   const surplus = present.filter((each) => each !== staying);
-  if (await terminateUnjoined(pass, group, surplus.filter(isInService))) return;
+  if (await terminateSurplus(pass, group, surplus.filter(isInService))) return;
 
   const size = 1 + surplus.filter(isInService).length;
   const to = group.desiredCapacity > size ? size : undefined;
@@ -81,17 +81,25 @@ async function shrinkGroup(pass: DrainPass): Promise<void> {
   if (!protection) forgetStandby(pass);
 }
 
-/** An open breaker lets a failed standby into service. Without a Nomad node it runs no job. @returns whether there was one. */
-async function terminateUnjoined(
+/**
+ * Leaves one instance in service. An open breaker lets a failed standby into service, which has no Nomad node and runs no job.
+ * A standby in another zone joins when this node is down, and then has the jobs.
+ * @returns whether an instance was terminated.
+ */
+async function terminateSurplus(
   pass: DrainPass,
   { desiredCapacity }: SizedGroup,
-  members: readonly GroupMember[],
+  others: readonly GroupMember[],
 ): Promise<boolean> {
   const { nomad, autoScaling } = pass.ports;
-  for (const { instanceId } of members) {
-    if ((await nomad.findNodes(instanceId, [])).length > 0) continue;
-    await pass.undo(`told Auto Scaling to terminate ${instanceId}, which has not joined`, () =>
-      autoScaling.terminate(instanceId, { decrement: desiredCapacity > 1 }),
+  for (const { instanceId } of others) {
+    const hasJoined = (await nomad.findNodes(instanceId, [])).length > 0;
+    if (hasJoined && instanceId !== pass.record.progress.standby?.id) continue;
+    const [id, why] = hasJoined
+      ? [pass.instanceId, "whose replacement has taken over"]
+      : [instanceId, "which has not joined"];
+    await pass.undo(`told Auto Scaling to terminate ${id}, ${why}`, () =>
+      autoScaling.terminate(id, { decrement: desiredCapacity > 1 }),
     );
     return true;
   }

@@ -5,11 +5,12 @@ import type { ScalingGroup } from "../../core/cluster/ports/aws.ts";
 import { SERF_HEALTH } from "../../core/cluster/ports/cluster.ts";
 import type { TaskGroup } from "../../core/cluster/ports/workloads.ts";
 import { allowsStandby, SIZE_WITH_STANDBY } from "../../core/contracts/config/volumes.ts";
+import { isPatching } from "../../core/contracts/events/news.ts";
 import type { InstanceId } from "../../core/contracts/ids.ts";
 import { isLaunching } from "../../core/contracts/lifecycle.ts";
 import { CODES } from "../../core/contracts/stored/table.ts";
 import { listed, oneLine } from "../../core/contracts/util/text.ts";
-import { addSeconds } from "../../core/contracts/util/time.ts";
+import { addSeconds, secondsBetween } from "../../core/contracts/util/time.ts";
 import { canWait } from "../../core/disruption/plan.ts";
 import { again, next, waitFor } from "../../core/engine/engine.ts";
 import { readServingKeptGroups } from "../../core/nodes/kept-slot.ts";
@@ -70,10 +71,10 @@ async function prepare(
   if (!standby) return again(0, PERSIST_BEFORE_ACTING);
   await launch(pass, group);
   const trouble = id ? await findTrouble(pass, group, id, images) : notLaunched(pass);
-  if (trouble) return wait(pass, trouble);
+  if (trouble) return mayTerminateFirst(pass, trouble, serving) ? next : wait(pass, trouble);
   if (standby.isReady) return next;
   pass.saw(`the replacement ${id} is ready to take over the kept volume`);
-  noteStandby(pass, { isReady: true });
+  noteStandby(pass, { isReady: true, trouble: undefined });
   // The admission is as old as the launch, so it is repeated.
   reset(pass, isIn(pass, "cordoned") ? "cordoned" : "pending");
   return again(0, PERSIST_BEFORE_ACTING);
@@ -144,10 +145,38 @@ async function findTrouble(
     : undefined;
 }
 
-async function wait(pass: DrainPass, { code, why, seconds }: Trouble): Promise<StepResult> {
-  if (pass.secondsWaitedFor(code) >= seconds) return abort(pass, why);
+/** A job that is down may need its owner's restore, and a full quota has room for the new instance only after the termination. */
+function mayTerminateFirst(
+  pass: DrainPass,
+  trouble: Trouble,
+  serving: readonly TaskGroup[],
+): boolean {
+  const isRequested = pass.plan.intents.some(({ asked }) => asked && !isPatching(asked.run));
+  return (
+    trouble.code === "no-standby" && serving.length === 0 && isRequested && hasLasted(pass, trouble)
+  );
+}
+
+function startOf(pass: DrainPass, { code }: Trouble): Date {
+  const { trouble } = pass.record.progress.standby ?? {};
+  return trouble?.code === code
+    ? trouble.since
+    : addSeconds(pass.now, -pass.secondsWaitedFor(code));
+}
+
+function hasLasted(pass: DrainPass, trouble: Trouble): boolean {
+  return secondsBetween(startOf(pass, trouble), pass.now) >= trouble.seconds;
+}
+
+async function wait(pass: DrainPass, trouble: Trouble): Promise<StepResult> {
+  const { code, why } = trouble;
+  if (hasLasted(pass, trouble)) return abort(pass, why);
   if (pass.record.progress.standby)
-    noteStandby(pass, { isReady: false, ...(code === "standby-outdated" && { isDropped: true }) });
+    noteStandby(pass, {
+      isReady: false,
+      trouble: { code, since: startOf(pass, trouble) },
+      ...(code === "standby-outdated" && { isDropped: true }),
+    });
   // A job with kept data can be updated or rescheduled only on this node.
   if (pass.plan.class === "voluntary" && isIn(pass, "cordoned")) await undoCordon(pass);
   advance(pass, { extendedUntil: addSeconds(pass.now, pass.policy.timeoutSeconds) });

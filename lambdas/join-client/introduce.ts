@@ -70,11 +70,11 @@ export async function introduceAsStandby(pass: JoinPass, images: readonly string
 
 /** A standby that has read its introduction may have written its report and its certificate request. */
 async function prepareOnce(
-  { ports: { introductions }, joining, instanceId }: JoinPass,
+  { ports: { introductions }, joining, instanceId, policies }: JoinPass,
   role?: "standby",
 ): Promise<void> {
   if (joining.standby || (role && (await introductions?.has(instanceId)))) return;
-  await introductions?.prepare(instanceId, role);
+  await introductions?.prepare(instanceId, policies.disruption.keptMounts && "kept");
 }
 
 /**

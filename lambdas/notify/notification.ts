@@ -121,8 +121,8 @@ function describeFault(
 ): Omit<NotificationEvent, "says" | "meanwhile"> {
   return {
     kind: finding,
-    // The sweep reports each fault once, so a second event is a new fault.
-    id: `${subject} ${at.toISOString()}`,
+    // The sweep reports each fault once, so a second event is a new fault. Several faults of a subject can end at once.
+    id: `${finding === "resolved" ? why : subject} ${at.toISOString()}`,
     name: subject,
     why,
     one: { what: subject, command },

@@ -36,14 +36,8 @@ export async function checkKeptVolumes(
     const hostRead = readHost(survey, group, ports, tryCall);
     return volumes.map(async ({ volume, key }): Promise<VolumeReport> => {
       const { name, gigabytes } = volume;
-      const last = {
-        ...before.find((each) => each.key === key),
-        group,
-        pool,
-        name,
-        key,
-        gigabytes,
-      };
+      const stored = before.find((each) => each.pool === pool && each.name === name);
+      const last = { ...(stored && withKey(stored, key, at)), group, pool, name, key, gigabytes };
       const [host, backups] = await Promise.all([
         hostRead,
         readBackups(volume, last, ports, tryCall),
@@ -64,6 +58,17 @@ export async function checkKeptVolumes(
     instanceId && failedSince ? unhealthy(survey, [instanceId, { failedVolumes: [name] }]) : [],
   );
   return { reports, findings };
+}
+
+/** A restore, or its undoing, gives the volume another key. The instance keeps the disk that it has. */
+function withKey(stored: VolumeReport, key: string, now: Date): VolumeReport {
+  if (stored.key === key) return stored;
+  const { former = { key: stored.key, since: now }, instanceId } = stored;
+  return {
+    ...stored,
+    backups: undefined,
+    former: instanceId && former.key !== key ? former : undefined,
+  };
 }
 
 /** A pool's instance in service, if it has one. What could not be read is missing. */
@@ -116,6 +121,7 @@ function withHost(
   return {
     ...last,
     instanceId,
+    former: known.former,
     ...(usage && { usage, reachedPercent: reachedLimit(usage, last.reachedPercent) }),
     unreadSince: usage ? undefined : (known.unreadSince ?? (hasVolume ? now : undefined)),
     failedSince: isFailed ? (known.failedSince ?? now) : undefined,

@@ -101,7 +101,8 @@ test("a job with a volume on two nodes is warned of, and the manual copies its d
   const fill = "head -c 20000000 /dev/urandom >/data/large && chown 70:70 /data/large";
   await run("nomad", "alloc", "exec", "-i=false", "-t=false", "-job", JOB, "sh", "-c", fill);
   await fromManual("copy.nomad.hcl", { JOB, NODE, FROM: JOB, TO: "notes" });
-  expect(await fromManual("sha256sum")).toContain("The copy is complete.");
+  // Nomad can break off an exec, so the manual says to repeat this step.
+  await until(async () => expect(await fromManual("sha256sum")).toContain("The copy is complete."));
   expect(await on(nodes[0], "stat -c '%s %u' /srv/notes/large")).toBe("20000000 70");
 });
 

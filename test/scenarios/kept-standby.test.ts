@@ -217,6 +217,62 @@ it("a restore out of a dead zone does not wait for the old instance to end", asy
   await cluster.until(() => cluster.disk === restored, 180);
 });
 
+it("the old instance ends if its standby in another zone has taken over", async () => {
+  const cluster = await KeptCluster.started();
+  const restored = cluster.restore("b");
+  cluster.replace();
+  await cluster.until(() => cluster.standby);
+  await cluster.kill(cluster.first);
+  await cluster.until(() => !cluster.group.members.has(cluster.first), 400);
+  await cluster.ended();
+  expect(cluster.disk).toBe(restored);
+});
+
+describe("without capacity for a standby", () => {
+  async function withoutCapacity() {
+    const cluster = await KeptCluster.started();
+    const { autoScaling } = cluster.world.aws;
+    autoScaling.setLacksCapacity(cluster.group.name);
+    return {
+      cluster,
+      ...cluster.world,
+      end: () => autoScaling.setLacksCapacity(cluster.group.name, false),
+    };
+  }
+
+  it("a retirement tries again long before its date", async () => {
+    const { cluster, clock, end } = await withoutCapacity();
+    retire(cluster, 1e6);
+    await clock.advance(1_200);
+    end();
+    await cluster.until(() => cluster.gaps.length > 0, 4_000);
+    await cluster.ended(0);
+    expectHandedOver(cluster);
+  });
+
+  it("the run ends in time although calls fail in between", async () => {
+    const { cluster, clock, aws } = await withoutCapacity();
+    cluster.replace();
+    await clock.advance(600);
+    const failing = vi.spyOn(aws.autoScaling, "findMember").mockImplementation(() => {
+      throw new AwsError("AccessDenied", "not now");
+    });
+    await clock.advance(20);
+    failing.mockRestore();
+    expect((await cluster.ended(1, 500)).why).toContain("missing capacity");
+  });
+
+  it("a restore of a job that is down frees the quota", async () => {
+    const { cluster, clock, nomad } = await withoutCapacity();
+    nomad.setJobFault("db", { how: "crash", hitsRunning: true });
+    await clock.advance(600);
+    cluster.restore();
+    cluster.replace();
+    await cluster.until(() => !cluster.group.members.has(cluster.first), 2_400);
+    expect(cluster.group.desiredCapacity).toBe(1);
+  });
+});
+
 describe("with the group and the launch template of release 0.7.0", () => {
   async function released(options?) {
     const cluster = await KeptCluster.started(options);

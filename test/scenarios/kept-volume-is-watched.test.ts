@@ -51,7 +51,7 @@ it.each(["usedPercent", "inodesUsedPercent"])(
     ]);
     expect([mails(/nearly full/), mails(/is over/)]).toEqual([1, 0]);
     expect(await at(50)).toEqual([]);
-    expect(mails(/is over.*database\/database/s)).toBeGreaterThan(0);
+    expect([mails(/volume-filling no longer/), mails(/volume-full no longer/)]).toEqual([1, 1]);
     for (const name of ["volume-filling", "volume-full"] as const)
       expect(world.alarmStates(name)).toEqual(["ALARM", "OK"]);
     expect(world.serving("database")).toEqual([id]);
@@ -162,6 +162,18 @@ describe("backups", () => {
       ["ALARM", "OK"],
       1,
     ]);
+  });
+
+  it("have ended for a volume whose restore is left unfinished", async () => {
+    const { world, clock, id, problems } = await deployed();
+    const [volume] = world.config.cluster.pools.find(({ name }) => name === "database").volumes;
+    const deploy = (fromSnapshot?: string, seconds = HOUR + 120) =>
+      Object.assign(volume, { fromSnapshot }) && clock.advance(seconds).then(problems);
+    expect(await deploy("snap-1")).toEqual([expect.stringContaining("is not in use")]);
+    expect(await deploy(undefined, 120)).toEqual([]);
+    await deploy("snap-1", 120);
+    world.ask("Replace Nodes", { nodes: [id] });
+    expect(await deploy("snap-1")).toEqual([]);
   });
 
   it("that are switched off are not expected", async () => {

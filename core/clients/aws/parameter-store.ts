@@ -76,12 +76,12 @@ export function createIntroductions(
   const { requests, issued } = certificatePaths(config.path);
   return {
     turn,
-    async prepare(id, role) {
+    async prepare(id, pool) {
       if (config.hasCertificates) {
         const Name = `${requests}/${id}`;
         await replaceParameter(client, { Name, Value: "{}", Type: "String", Tags: tags(id) });
       }
-      if (!config.vault && !role) return;
+      if (!config.vault && !pool) return;
       await replaceParameter(client, {
         Name: introductionNames(config.path, id).report,
         Value: NO_REPORT_YET,

@@ -231,11 +231,11 @@ export interface Introductions {
    */
   turn(): Promise<Date>;
   /**
-   * Creates the empty parameters that the instance fills in: its report, with Vault or for a standby, and its certificate request, in a
+   * Creates the empty parameters that the instance fills in: its report, with Vault or a kept volume, and its certificate request, in a
    * cluster that Drover has created. Call this before creating credentials, so that none are wasted if Parameter Store
    * refuses writes.
    */
-  prepare(id: InstanceId, role?: "standby"): Promise<void>;
+  prepare(id: InstanceId, pool?: "kept"): Promise<void>;
   /** Writes the credentials, replacing earlier ones. Parameter Store deletes them after `introduction.expiresAfterSeconds`. */
   put(id: InstanceId, introduction: IntroductionParameter): Promise<void>;
   /** Whether the credentials have been written. */

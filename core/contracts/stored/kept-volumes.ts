@@ -18,6 +18,8 @@ export const VolumeReport = z.object({
   gigabytes: z.number(),
   /** The pool's instance in service. */
   instanceId: InstanceId.optional(),
+  /** After a restore: the key of the volume that this instance still has, and since when the file has named another. */
+  former: z.object({ key: z.string(), since: Instant }).optional(),
   usage: z
     .object({ freeMegabytes: z.number(), usedPercent: z.number(), inodesUsedPercent: z.number() })
     .optional(),

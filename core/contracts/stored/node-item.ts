@@ -420,6 +420,8 @@ const ProgressItem = z.object({
       /** The container images that it has to pull. */
       images: z.array(z.string()).readonly(),
       isReady: z.boolean().optional(),
+      /** Why it is not ready, and since when. A failed call in between does not restart this time. */
+      trouble: z.object({ code: z.string(), since: Instant }).optional(),
       /** It is no longer needed, and the group's size is being restored. */
       isDropped: z.boolean().optional(),
       protection: Protection.optional(),

@@ -28,8 +28,8 @@ const EXPECTED: Readonly<Record<string, Expected>> = {
     minutes: 65,
   },
   group: { start: "below the desired capacity.*NAME", end: `${OVER}group-short.*NAME` },
-  "filling volume": { start: "may fill up.*NAME", end: `${OVER}NAME/` },
-  "full volume": { start: "nearly full.*NAME", end: `${OVER}NAME/` },
+  "filling volume": { start: "may fill up.*NAME", end: `${OVER}volume-filling.*NAME` },
+  "full volume": { start: "nearly full.*NAME", end: `${OVER}volume-full.*NAME` },
   // The harm's end is noticed every quarter of an hour.
   backups: {
     start: "backup is overdue.*NAME",
