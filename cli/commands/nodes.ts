@@ -1,7 +1,7 @@
 import { Command } from "commander";
 import type { Variables } from "../../core/clients/http/variables.ts";
 import { ENVIRONMENT } from "../../core/contracts/names.ts";
-import { describeVolume } from "../../core/data/kept-volumes.ts";
+import { describeVolume } from "../../core/health/kept-volumes.ts";
 import { explain, UserError } from "../../views/errors.ts";
 import { volumesOn } from "../../views/kept-volumes.ts";
 import { type ComparedNode, type Comparison, compareNodes, consulText } from "../../views/nodes.ts";

@@ -4,8 +4,8 @@ import type { Subject } from "../cluster/subject.ts";
 import { volumePath } from "../contracts/config/volumes.ts";
 import type { Progress } from "../contracts/stored/node-item.ts";
 import { secondsBetween } from "../contracts/util/time.ts";
-import { describeUsage, describeVolume, hasFailed, keptVolumesIn } from "../data/kept-volumes.ts";
 import { PortError } from "../engine/ports/index.ts";
+import { describeUsage, describeVolume, hasFailed, keptVolumesIn } from "./kept-volumes.ts";
 import { brokenDrivers, isFull, type Signs, signsOfChecks } from "./signs.ts";
 
 /** What earlier diagnoses of the node have stored. */

@@ -11,7 +11,7 @@ import { isInService } from "../../core/contracts/lifecycle.ts";
 import type { VolumeReport } from "../../core/contracts/stored/kept-volumes.ts";
 import { encodeMount } from "../../core/contracts/stored/local-data.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
-import { hasFailed, reachedLimit, volumeFaultsOf } from "../../core/data/kept-volumes.ts";
+import { hasFailed, reachedLimit, volumeFaultsOf } from "../../core/health/kept-volumes.ts";
 import { type Faults, VOLUME_METRICS } from "./faults.ts";
 import { unhealthy } from "./health.ts";
 import type { SweepPorts } from "./ports.ts";

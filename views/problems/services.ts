@@ -7,7 +7,7 @@ import type { ShortService } from "../../core/contracts/stored/sweep-item.ts";
 import type { SweepReport } from "../../core/contracts/stored/table.ts";
 import { listed, quoted } from "../../core/contracts/util/text.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
-import { volumeFaultsOf } from "../../core/data/kept-volumes.ts";
+import { volumeFaultsOf } from "../../core/health/kept-volumes.ts";
 import { statusOf } from "../../core/nodes/status.ts";
 import { isPlannedStop, lackingSince } from "../../core/services/outages.ts";
 import { causeOf, failingNodes } from "../failing-nodes.ts";

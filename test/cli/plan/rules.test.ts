@@ -292,7 +292,7 @@ function permissionsOf({ cluster, platform, replay, runbooks, rotate }) {
   const { administrators, readers, teams = [] } = cluster?.logins ?? {};
   const grants = (subject, lists) =>
     Object.entries(lists).flatMap(([kind, list = []]) =>
-      list.map((each) => JSON.stringify([subject, kind, each])),
+      [list || []].flat().map((each) => JSON.stringify([subject, kind, each])),
     );
   return [
     ...grants("", {
