@@ -163,7 +163,7 @@ stepUnderOrders(
     const id = nodes.at(-1);
     await on(id, "systemd-run --on-active=1 systemctl reboot");
     await until(() => on(id, "journalctl --boot --unit nomad | grep -i 'assertion failed'"));
-    expect(await on(id, `systemctl is-active nomad; ls -A ${ORDERS}`)).toBe("inactive");
+    expect(await on(id, `systemctl is-active nomad || ls -A ${ORDERS}`)).toBe("inactive");
     await awaitReturn();
   },
 );

@@ -93,7 +93,7 @@ async function serveNetwork(): Promise<void> {
     asked === serversName(name) ? [...aws.cloudMap.records.values()] : inPublic(asked),
   );
   const answerSite = IS_SITE && startSite(aws, inPublic);
-  const forward = startLoadBalancer(aws);
+  const forward = config.platform?.ingress && startLoadBalancer(aws);
   const listener = listenerOf((request) => {
     const { url = "", headers } = request;
     if (headers.host?.endsWith(domain)) return forward(request);

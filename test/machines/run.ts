@@ -20,7 +20,7 @@ const USAGE = `npm run test:machines -- [COMMAND]
 
 With MACHINES_STORY=site, all of these are about a smaller cluster with a site outside AWS. With
 MACHINES_STORY=shop, they are about one that runs a shop, and with MACHINES_STORY=database about one with
-that shop's database on a kept volume.`;
+that shop's database on a kept volume. MACHINES_STORY=tutorial has the tutorial's cluster.`;
 
 const OPERATOR = join(import.meta.dirname, "operator.ts");
 const HUB_PID = join(FOLDER, "pid");

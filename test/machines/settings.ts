@@ -1,10 +1,11 @@
 import { join, resolve } from "node:path";
 import { LOGS, REPOSITORY } from "../e2e/machinery/processes.ts";
 
-/** The stories of a site, of the shop and of its database have clusters of their own. */
+/** The stories of a site, of the shop, of its database and of the tutorial have clusters of their own. */
 export const STORY =
-  (["site", "shop", "database"] as const).find((name) => name === process.env.MACHINES_STORY) ??
-  "machines";
+  (["site", "shop", "database", "tutorial"] as const).find(
+    (name) => name === process.env.MACHINES_STORY,
+  ) ?? "machines";
 export const IS_SITE = STORY === "site";
 
 /** Holds everything of one running cluster. It must not lie on an overlay, such as the root of a container. */

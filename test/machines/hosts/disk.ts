@@ -52,9 +52,10 @@ function keptAs(name: string, contents: string): string {
 /** The root file system that all test hosts start from. Each writes into an overlay of its own. */
 export const DISK = join(HOSTS.kept, "disk");
 
-/** What the image of the shop is made from. Only two stories have it. */
-export const SHOP_ROOT =
-  STORY === "shop" || STORY === "database" ? join(SHOP.kept, "disk") : undefined;
+/** What the image of the shop is made from. Only three stories have it. */
+export const SHOP_ROOT = ["shop", "database", "tutorial"].includes(STORY)
+  ? join(SHOP.kept, "disk")
+  : undefined;
 
 /** Builds the root file systems that the story needs, unless they exist. */
 export async function buildDisk(processes: Processes): Promise<void> {

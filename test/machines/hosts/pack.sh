@@ -56,6 +56,8 @@ if [ -n "${SHOP_ROOT:-}" ]; then
   mkdir layer
   tar -c -C "$SHOP_ROOT" --exclude=./{dev,var/cache,var/lib,usr/share/{doc,man,locale,perl*}} \
     --exclude={'libLLVM*','libz3*','libperl*',perl,bitcode} . | tar -x -C layer
-  install -D -m 755 -t layer/usr/local/bin "$REPOSITORY"/test/machines/shop/{shop.py,database.sh}
+  install -D -m 755 -t layer/usr/local/bin "$REPOSITORY"/test/machines/shop/{shop.py,database.sh,postgres.sh}
   pack_layer shop '{Cmd: ["sh"]}'
+  ln images/{shop,postgres}.tar
+  jq '.config = {Entrypoint: ["postgres.sh"]}' images/shop.json >images/postgres.json
 fi

@@ -9,7 +9,9 @@ import { readConfigFile } from "../../../core/contracts/config/file.ts";
 import { eventually } from "../../helpers/wait.ts";
 import { runOn } from "../hosts/hosts.ts";
 import { operatorVariables } from "../operator.ts";
-import { CONFIG_FILE, IS_SITE, STORY } from "../settings.ts";
+import { CONFIG_FILE, STORY } from "../settings.ts";
+
+const NAME = readConfigFile(CONFIG_FILE).name;
 
 export const autoScaling = new AutoScaling();
 
@@ -32,7 +34,9 @@ export async function awaitCluster() {
   const { servers } = readConfigFile(CONFIG_FILE).cluster;
   await until(async () => {
     expect(await inService("servers")).toHaveLength(servers.count);
-    expect(await inService()).toHaveLength(IS_SITE || STORY === "database" ? 1 : 2);
+    expect(await inService()).toHaveLength(
+      ["site", "database", "tutorial"].includes(STORY) ? 1 : 2,
+    );
   });
   const variables = await operatorVariables();
   Object.assign(process.env, variables);
@@ -45,7 +49,7 @@ export async function awaitCluster() {
 /** The instances of a pool or the `servers`, the oldest first. */
 export async function members(pool = "default") {
   const { AutoScalingGroups } = await autoScaling.describeAutoScalingGroups({
-    AutoScalingGroupNames: [`test-${pool}`],
+    AutoScalingGroupNames: [`${NAME}-${pool}`],
   });
   return AutoScalingGroups[0].Instances;
 }
@@ -56,7 +60,10 @@ export async function inService(pool = "default"): Promise<string[]> {
 }
 
 export function resize(pool: string, DesiredCapacity: number) {
-  return autoScaling.setDesiredCapacity({ AutoScalingGroupName: `test-${pool}`, DesiredCapacity });
+  return autoScaling.setDesiredCapacity({
+    AutoScalingGroupName: `${NAME}-${pool}`,
+    DesiredCapacity,
+  });
 }
 
 export async function addressOf(id: string): Promise<string> {
