@@ -9,6 +9,7 @@ import { UserError } from "../views/errors.ts";
 import { findRegion, readCaller } from "./caller.ts";
 import { findOperator, orPlaceholder } from "./init-operators.ts";
 import { askOptional } from "./input.ts";
+import { warnOfOldSoftware } from "./old-software.ts";
 import { print, printError } from "./output.ts";
 
 /** What is known about a new cluster. The rest comes from an example. */
@@ -64,7 +65,12 @@ function withSchema(text: string, folder: string): string {
 export function printNewCluster(given: NewCluster): void {
   const region = process.env.AWS_REGION ?? process.env.AWS_DEFAULT_REGION;
   print(withSchema(describe({ ...given, region }), "").trimEnd());
+  printWarnings(given);
+}
+
+function printWarnings(given: NewCluster): void {
   printMissingFields(given);
+  warnOfOldSoftware(parseWritten(readExample(given.production).toJS(), "the example"));
 }
 
 /** Writes the configuration of a new cluster. */
@@ -74,7 +80,7 @@ export async function writeNewCluster(given: NewCluster, output: string): Promis
   const email = given.alarmEmail ?? (mayAsk ? await askForEmail() : undefined);
   const known = await fillInFromAws({ ...given, alarmEmail: email });
   writeConfig(output, describe(known));
-  printMissingFields(known);
+  printWarnings(known);
   print(describeWrittenFile(known, output));
 }
 

@@ -21,6 +21,7 @@ import { summarize } from "../deploy/summary.ts";
 import { configOption, findConfigured, withConfig } from "../deployment.ts";
 import { runCheck } from "../doctor/finding.ts";
 import { checkSubscriptions } from "../doctor/subscriptions.ts";
+import { warnOfOldSoftware } from "../old-software.ts";
 import { print, printError } from "../output.ts";
 import { readDeployed } from "../plan/deployed.ts";
 import { describeUnusedVolumes } from "../plan/kept-volumes.ts";
@@ -90,6 +91,7 @@ async function deploy(path: string | undefined, options: Options): Promise<void>
     for (const warning of readFindings(assembly, "warning")) printError(`warning: ${warning}`);
     // Prefer the assembly's configuration: the file may have changed since --out wrote the assembly.
     const config = (options.app && readAssembledConfig(assembly)) || deployment.config;
+    warnOfOldSoftware(config);
     const job = { ...deployment, config, toolkit, yes: options.yes, roll: options.roll };
     await retryWhileLocked(options.lockTimeout, () => planAndDeploy(job, stacks, options));
   });

@@ -43,6 +43,7 @@ import {
 } from "../init-file.ts";
 import { checkOperators, findOperator, orPlaceholder } from "../init-operators.ts";
 import { ask, readTokenFile } from "../input.ts";
+import { warnOfOldSoftware } from "../old-software.ts";
 import { print, printError } from "../output.ts";
 
 interface Options {
@@ -126,8 +127,10 @@ async function init(given: Options): Promise<void> {
   }
   const autoScaling = new AutoScalingClient({});
   const groups = options.new ? [] : await chooseGroups(autoScaling, options);
-  if (groups.length > 0) await attach(autoScaling, groups, options, output);
-  else await writeNewCluster(options, output);
+  if (groups.length > 0) {
+    await attach(autoScaling, groups, options, output);
+    warnOfOldSoftware();
+  } else await writeNewCluster(options, output);
   print(
     `\nNext:\n  ${withConfig("drover deploy", output)}\n  ${withConfig("drover verify", output)}`,
   );

@@ -27,6 +27,9 @@ export const SUPPORTED_UNTIL: Readonly<Record<string, string>> = {
   "Amazon Linux 2023": "2029-06-30",
 };
 
+/** The runtime of this release's functions. */
+export const LAMBDA_RUNTIME = "nodejs24.x";
+
 /** The version in infra/machines/software.sha256. No setting changes it. */
 export const CNI_PLUGINS_VERSION = "1.10.0";
 

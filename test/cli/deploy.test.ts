@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { promisify } from "node:util";
 import { CloudFormationClient } from "@aws-sdk/client-cloudformation";
 import { S3Client } from "@aws-sdk/client-s3";
-import { afterAll, describe, expect, it, vi } from "vitest";
+import { afterAll, describe, expect, it, onTestFinished, vi } from "vitest";
 import { copySoftware, readParameter } from "../../cli/commands/software.ts";
 import { checkQuotas, checkSettings } from "../../cli/deploy/account.ts";
 import { readDeployed } from "../../cli/plan/deployed.ts";
@@ -345,6 +345,24 @@ describe("drover deploy", () => {
     const { done, stderr } = await deploy([], { parameters: COMPLETE, isDenied: true });
     expect(done).toEqual(["deploy Foundation", "deploy Automation", "deploy Servers"]);
     expect(stderr).toContain("a failure rolls it back");
+  });
+
+  it.each([
+    ["2027-01-31", /^(?!.*(was released|no security patches))/s],
+    [
+      "2028-02-15",
+      /warning: Nomad \S+ was released.*warning: Lambda's runtime \S+ gets no security patches/s,
+    ],
+  ])("and init warn of old software as of %s", async (now, expected) => {
+    vi.useFakeTimers({ now: new Date(now), toFake: ["Date"], shouldAdvanceTime: true });
+    onTestFinished(() => void vi.useRealTimers());
+    expect((await deploy(["--dry-run"])).stderr).toMatch(expected);
+    const output = join(folder, `${now}.yaml`);
+    const init = await drover(["init", "--new", "--account", "111111111111", "--output", output], {
+      AWS_ENDPOINT_URL: "http://127.0.0.1:1",
+      AWS_MAX_ATTEMPTS: "1",
+    });
+    expect(init.stderr).toMatch(expected);
   });
 
   it("only lists the steps in a dry run", async () => {

@@ -7,7 +7,7 @@ import { AwsSolutionsChecks } from "cdk-nag";
 import fc from "fast-check";
 import { describe, expect, expectTypeOf, it, vi } from "vitest";
 import { Group } from "../../../core/contracts/config/groups.ts";
-import { SUPPORTED_UNTIL } from "../../../core/contracts/dates.ts";
+import { LAMBDA_RUNTIME, SUPPORTED_UNTIL } from "../../../core/contracts/dates.ts";
 import { CORE_FUNCTIONS, FUNCTIONS, type FunctionName } from "../../../core/contracts/functions.ts";
 import { ENVIRONMENT, FLOW_NAMES, isServerFlow, METRICS } from "../../../core/contracts/names.ts";
 import { TIMINGS } from "../../../core/contracts/util/time.ts";
@@ -471,6 +471,7 @@ it("the functions' runtime has a recorded end of support", () => {
   const runtimes = Object.values(template.findResources("AWS::Lambda::Function"));
   const names = runtimes.map(({ Properties }) => `Lambda's runtime ${Properties.Runtime}`);
   expect(Object.keys(SUPPORTED_UNTIL)).toEqual(expect.arrayContaining([...new Set(names)]));
+  expect(names).toContain(`Lambda's runtime ${LAMBDA_RUNTIME}`);
 });
 
 it("without notifications, notify may publish only to a second topic with the alarms' addresses", async () => {
