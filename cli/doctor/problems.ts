@@ -11,6 +11,7 @@ const ABOUT: Readonly<Record<ProblemCode, string>> = {
   alarm: "problems",
   "dead-letters": "events",
   "missing-group": "deployment",
+  setup: "deployment",
   sweep: "sweep",
   site: "site",
   paused: "deployment",

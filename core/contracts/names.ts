@@ -128,6 +128,7 @@ export const METRICS = {
   volumeFull: "VolumesFull",
   volumeUnusable: "VolumesUnusable",
   volumeBackupTooOld: "VolumeBackupsTooOld",
+  setupFailing: "SetupScriptsFailing",
   /** The sweep could not read one of its sources. */
   sweepBlind: "SweepSourcesUnread",
   /** The sweep sent an overdue tick again. */

@@ -1,5 +1,6 @@
 import { isJobListed } from "../cluster/job-names.ts";
 import type { SystemJob } from "../cluster/ports/system-jobs.ts";
+import { setupsOf } from "../contracts/config/cluster.ts";
 import { groupOfRun, isReplaced } from "../contracts/stored/run-item.ts";
 import { CODES } from "../contracts/stored/table.ts";
 import { addSeconds, formatTime, secondsBetween, secondsOf } from "../contracts/util/time.ts";
@@ -89,6 +90,14 @@ export function isOnTrial(roll: Roll): boolean {
     replacementsOf(roll.record).some(({ state }) => state !== "not-needed") ||
     roll.nodes.some((node) => !isReplaced(node) && hasBegunToDrain(node));
   return patch?.image !== undefined && !patch.verdict && isUnderWay;
+}
+
+/** Stops a roll during which the setup script has failed. An earlier failure does not count, so that a roll can try again. */
+export function stopIfSetupFails(roll: Roll): RunResult | undefined {
+  const { askedAt, continuedAt = askedAt } = roll.record;
+  const failure = setupsOf(roll.config).has(roll.groupName) && roll.read("setupFailure");
+  if (!failure || failure.at < continuedAt) return undefined;
+  return roll.stop(`on ${failure.instanceId}, ${failure.why}`, failure.instanceId);
 }
 
 /** How often the tasks on the new nodes are checked. They are also checked before each drain is requested. */

@@ -19,6 +19,7 @@ import {
   refuseUnknownGroup,
   stopIfLate,
   stopIfLateAfterTrial,
+  stopIfSetupFails,
   watchNewNodes,
 } from "./guards.ts";
 import { named } from "./outcome.ts";
@@ -57,6 +58,7 @@ const ROLL: readonly RollStep[] = [
   awaitTurn,
   chooseImage,
   keepImage,
+  stopIfSetupFails,
   stopIfLateAfterTrial,
   watchNewNodes,
   awaitServer,

@@ -10,6 +10,7 @@ import type { InstanceId, NodeId } from "../contracts/ids.ts";
 import type { Inventory } from "../contracts/stored/local-data.ts";
 import type { RunItem, RunLine } from "../contracts/stored/run-item.ts";
 import type { ServerHealth } from "../contracts/stored/server-health.ts";
+import type { SetupFailure } from "../contracts/stored/table.ts";
 import type { PortError } from "../engine/ports/index.ts";
 import type { NodeRecord } from "../nodes/record.ts";
 import type { Fleet } from "./images.ts";
@@ -59,6 +60,7 @@ export interface Parts {
   readonly versions: string | undefined;
   readonly servers: ServerHealth | undefined;
   readonly inventory: Inventory;
+  readonly setupFailure: SetupFailure | undefined;
   /** The journal of this run. */
   readonly journal: readonly RunLine[];
 }

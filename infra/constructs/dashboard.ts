@@ -54,6 +54,7 @@ const SHOWN_IN: Readonly<Record<keyof typeof METRICS, keyof typeof GRAPHS>> = {
   volumeFull: "late",
   volumeUnusable: "late",
   volumeBackupTooOld: "late",
+  setupFailing: "late",
   servicesDown: "late",
   newServiceOutages: "late",
   heldOff: "late",

@@ -15,6 +15,7 @@ import { type ClusterDeployment, introductionsPath } from "../../core/contracts/
 import { ConfigError } from "../../core/contracts/config/index.ts";
 import { newestImageParameter } from "../../core/contracts/config/patching.ts";
 import type { Pool } from "../../core/contracts/config/pools.ts";
+import { DEFAULT_SETUP_SECONDS } from "../../core/contracts/config/setup.ts";
 import { volumePath } from "../../core/contracts/config/volumes.ts";
 import { HOOKS, MAX_SIZE_TAG } from "../../core/contracts/names.ts";
 import { formatVersionsTag, VERSIONS_TAG } from "../../core/contracts/versions.ts";
@@ -144,6 +145,10 @@ export class MachineGroup extends Construct {
     files.volumes = volumes
       .map((volume, at) => `${deviceOf(at)} ${volumePath(volume)}${volume.keep ? " kept" : ""}\n`)
       .join("");
+    if (props.setup?.script) {
+      files.setup = props.setup.script;
+      files["setup-seconds"] = String(props.setup.timeoutSeconds ?? DEFAULT_SETUP_SECONDS);
+    }
     const isReporting = props.scaling?.metric === "reserved";
     if (isReporting) files["scaled-group"] = name;
     const report = allow(["cloudwatch:PutMetricData"], isReporting ? ["*"] : [], {

@@ -11,6 +11,7 @@
 #   cloudwatch-agent.json                 where its logs go
 #   volumes                               a line "DEVICE PATH" for each disk to mount, and "DEVICE PATH kept" for each VOLUME_ID
 #   scaled-group                          the name of its group, if that scales by reservations
+#   setup, setup-seconds                  the owner's setup script, and its timeout
 set -Eeuo pipefail
 # The output goes to the console, where Drover looks for lines that begin like this.
 trap 'echo "drover: the installation failed in ${FUNCNAME[0]:-install.sh}: ${BASH_COMMAND:0:200}" >&2' ERR
@@ -166,6 +167,25 @@ EOF
     echo "drover: the CloudWatch agent does not start, so the logs stay on this machine: $(tail --lines 3 said)" >&2
 }
 
+# The output of the owner's script may hold secrets, and both the console and this unit's journal leave the machine.
+# core/contracts/util/boot-log.ts reads the line with the result.
+run_setup() {
+  local log=$root/var/log/drover-setup.log script=$root/usr/local/sbin/drover-setup seconds began=$SECONDS status=0 how words
+  seconds=$(<"$files/setup-seconds")
+  install -D --mode 700 "$files/setup" "$script"
+  install -D --mode 600 /dev/null "$log"
+  HOME=/root timeout --kill-after 10 "$seconds" "$script" </dev/null &>>"$log" || status=$?
+  if ((status == 0)); then
+    echo "drover: the setup script has succeeded"
+    return
+  fi
+  how="exit status $status"
+  if (((status == 124 || status == 137) && SECONDS - began >= seconds)); then how="a timeout after $seconds s"; fi
+  words=$(LC_ALL=C sed --quiet 's/[[:cntrl:]]/ /g; s/^drover: *//p' "$log" | tail --lines 3 | cut --bytes -200)
+  echo "drover: the setup script failed with $how${words:+: ${words//$'\n'/; }}" >&2
+  exit 1
+}
+
 validate() { # agent, command
   # Consul compares its connection limit with the limit on open files, which is higher in its unit than in this script.
   (ulimit -S -n hard && "${@:2}" "$root/etc/$1.d") >said 2>&1 && return
@@ -203,6 +223,7 @@ else
   source "$files/mount-volumes.sh"
   install_client
 fi
+if [ -e "$files/setup" ]; then run_setup; fi
 validate consul "$root/usr/local/bin/consul" validate
 validate nomad "$root/usr/local/bin/nomad" config validate
 

@@ -15,6 +15,7 @@ export function joinServerPermissions(scope: Construct, deployment: Deployment):
   return may.combine(
     shared(scope, deployment),
     may.readConsoles(scope, { groups: [{ name: serversGroup(config) }] }),
+    config.cluster?.servers.setup ? may.describe("ec2:DescribeLaunchTemplates") : may.NOTHING,
     may.writeIntroductions(scope, config),
     may.readAll(scope, [consulGossipKey, nomadGossipKey, serverTokenSeed]),
   );

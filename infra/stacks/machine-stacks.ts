@@ -25,16 +25,15 @@ interface MachineStackProps extends StackProps {
 export class ServersStack extends Stack {
   constructor(scope: Construct, id: string, { config, foundation, ...props }: MachineStackProps) {
     super(scope, id, props);
-    const { count, instanceType, volumeGigabytes, imageId } = config.cluster.servers;
+    const { count, instanceType, ...machines } = config.cluster.servers;
     const name = groupName(config.name, "servers");
     const { role } = new MachineGroup(this, "Servers", {
+      ...machines,
       config,
       foundation,
       name,
       securityGroup: foundation.firewall.servers,
       instanceTypes: [instanceType],
-      volumeGigabytes,
-      imageId,
       least: count,
       // A successor votes before its predecessor leaves.
       most: count + 1,

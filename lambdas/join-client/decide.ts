@@ -18,6 +18,7 @@ import { isLate, readZone } from "../../core/nodes/node.ts";
 import type { Pass } from "../../core/nodes/pass.ts";
 import { attempt, PERSIST_BEFORE_ACTING, type StepResult } from "../../core/nodes/pass.ts";
 import type { Outcome } from "../../core/nodes/record.ts";
+import { clearSetupFailure } from "../../core/nodes/setup.ts";
 import { consulAlive, MODE_SECONDS, nomadReady, OTHERS_CORDON } from "./checks.ts";
 import { cordon } from "./cordon.ts";
 import { vaultProven } from "./introduce.ts";
@@ -228,6 +229,7 @@ async function finishAsJoined(pass: JoinPass): Promise<StepResult> {
       pass,
       pass.ports.trials.close(["launch", "outage"], group, () => readZone(pass)),
     );
+  await clearSetupFailure(pass);
   if (pass.mode === "act") dropClaim(pass);
   pass.ports.metrics.seconds(METRICS.joinedAfterSeconds, pass.secondsSinceEvent);
   const why = "the instance is a working member of the cluster";

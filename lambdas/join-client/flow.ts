@@ -2,6 +2,7 @@ import { eventsOf } from "../../core/contracts/events/events.ts";
 import { next } from "../../core/engine/engine.ts";
 import { capDeadlineAtHookTimeout, completeHooks, heartbeatHooks } from "../../core/nodes/node.ts";
 import type { Flow } from "../../core/nodes/pass.ts";
+import { checkSetup } from "../../core/nodes/setup.ts";
 import {
   checkInstance,
   completeHookInObserveMode,
@@ -30,6 +31,7 @@ export const joinClient: Flow<JoinPass> = {
     completeHookInObserveMode,
     capDeadlineAtHookTimeout,
     warmUp,
+    unlessJoinEnded(checkSetup),
     unlessJoinEnded(versionsFit),
     unlessJoinEnded(reachable),
     unlessJoinEnded(awaitPredecessor),

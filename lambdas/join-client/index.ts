@@ -1,13 +1,11 @@
-import { AutoScalingClient } from "@aws-sdk/client-auto-scaling";
-import { EC2Client } from "@aws-sdk/client-ec2";
 import { createClusterKeys } from "../../core/clients/aws/cluster-keys.ts";
-import { createLaunchTemplates } from "../../core/clients/aws/outdated.ts";
 import { createBreaker } from "../../core/clients/aws/records.ts";
 import { createCommands } from "../../core/clients/aws/run-command.ts";
 import { createTrials } from "../../core/clients/aws/trials.ts";
 import { type Connections, composeWorker, type Wiring } from "../runtime/compose.ts";
 import {
   connectInstances,
+  connectLaunches,
   connectServersAndIntroductions,
   connectSystemsManager,
 } from "../runtime/connect.ts";
@@ -20,7 +18,7 @@ export const handler = queueHandler((observability) =>
 );
 
 export async function connectJoinClient(wiring: Wiring): Promise<Connections> {
-  const { documents, table, clock, openClient } = wiring;
+  const { documents, table, clock } = wiring;
   const systemsManager = connectSystemsManager(wiring);
   return {
     ...connectInstances(wiring),
@@ -29,6 +27,6 @@ export async function connectJoinClient(wiring: Wiring): Promise<Connections> {
     commands: createCommands(systemsManager, wiring.config.name, wiring.batchScheduler),
     breaker: createBreaker(documents, table, clock),
     trials: createTrials(documents, table, clock),
-    templates: createLaunchTemplates(openClient(AutoScalingClient), openClient(EC2Client), clock),
+    ...connectLaunches(wiring),
   };
 }

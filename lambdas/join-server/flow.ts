@@ -12,6 +12,7 @@ import {
   PERSIST_BEFORE_ACTING,
   type StepResult,
 } from "../../core/nodes/pass.ts";
+import { checkSetup, clearSetupFailure } from "../../core/nodes/setup.ts";
 import { checkHealthyVoter, type Server } from "../../core/servers/quorum.ts";
 import type { ServerStep } from "../../core/servers/state.ts";
 import { noteAbandoned, noteIntroduced, ServerPass } from "../../core/servers/state.ts";
@@ -39,6 +40,7 @@ export const joinServer: Flow<ServerPass> = {
     { name: "is it joining", run: checkInstance },
     whileUndecided("check its versions", checkItsVersions),
     whileUndecided("introduce", introduce),
+    { ...checkSetup, ...whileUndecided(checkSetup.name, checkSetup.run) },
     whileUndecided("wait until it votes", waitUntilItVotes),
     whileUndecided("create its Consul token", createConsulToken),
     { name: "give it up", run: abandon },
@@ -234,5 +236,6 @@ async function conclude(pass: ServerPass): Promise<StepResult> {
   await pass.act("deleted the parameter with its credentials", async () =>
     (await pass.ports.introductions?.withdraw(pass.instanceId)) ? "done" : "none",
   );
+  await clearSetupFailure(pass);
   return finish("joined", "the server is a healthy voter in Consul, Nomad and Vault");
 }

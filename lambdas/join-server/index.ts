@@ -1,5 +1,6 @@
 import { createClusterKeys } from "../../core/clients/aws/cluster-keys.ts";
 import { type Connections, composeWorker, type Wiring } from "../runtime/compose.ts";
+import { connectLaunches } from "../runtime/connect.ts";
 import { connectServerFlow } from "../runtime/connect-servers.ts";
 import { queueHandler } from "../runtime/handler.ts";
 import { joinServer } from "./flow.ts";
@@ -11,5 +12,5 @@ export const handler = queueHandler((observability) =>
 
 export async function connectJoinServer(wiring: Wiring): Promise<Connections> {
   const clusterKeys = createClusterKeys(wiring.secrets, wiring.config.name);
-  return { ...(await connectServerFlow(wiring)), clusterKeys };
+  return { ...(await connectServerFlow(wiring)), ...connectLaunches(wiring), clusterKeys };
 }

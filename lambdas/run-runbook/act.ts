@@ -76,6 +76,8 @@ export async function carryOut(
       await pass.act(action.text, () =>
         images.launch(group, action.image, `Drover's run ${pass.record.id}`),
       );
+      // The setup script is only known to fail on the image that is taken back.
+      if (action.kind === "revert-image") await pass.ports.setups.clear(group, pass.record.askedAt);
       const setAt = action.kind === "try-image" ? pass.now : undefined;
       return pass.update({ patch: { ...pass.record.patch, setAt } });
     }

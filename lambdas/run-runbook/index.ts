@@ -11,6 +11,7 @@ import { createGroups } from "../../core/clients/aws/outdated.ts";
 import { createControl, createNodes } from "../../core/clients/aws/records.ts";
 import { sdkCall } from "../../core/clients/aws/sdk.ts";
 import { createServicesRecord } from "../../core/clients/aws/services.ts";
+import { createSetupFailures } from "../../core/clients/aws/setup-failures.ts";
 import { createSites, groupsWithSites } from "../../core/clients/aws/sites.ts";
 import { createHints, sendDelayed } from "../../core/clients/aws/sqs.ts";
 import { once } from "../../core/clients/cache.ts";
@@ -92,6 +93,7 @@ export async function composeRunner(
       policies: (name: string) => readScalingPolicies(autoScaling, name),
     },
     inventory: createDataInventory(documents, table),
+    setups: createSetupFailures(documents, table, config),
     services: createServicesRecord(documents, table),
     images: createImages(autoScaling, ec2, ssm),
     nomad: once(async () => createRollNomad(await nomad())),

@@ -99,6 +99,8 @@ const PARTS: {
   versions: async (roll, pass) => checkVersionSkew(pass, groupOf(roll)),
   servers: (_roll, { ports }) => ports.control.serverHealth(),
   inventory: (_roll, { ports }) => ports.inventory.read(),
+  setupFailure: async ({ groupName }, { ports }) =>
+    (await ports.setups.current()).find(({ group }) => group === groupName),
   journal: ({ record }, { ports }) => ports.runs.journal(record.id),
 };
 

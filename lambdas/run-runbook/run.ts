@@ -2,7 +2,13 @@ import type { GroupSizes } from "../../core/cluster/group-size.ts";
 import type { ClusterReader, ServicesRecord } from "../../core/cluster/picture.ts";
 import type { AutoScaling } from "../../core/cluster/ports/aws.ts";
 import type { Nomad } from "../../core/cluster/ports/cluster.ts";
-import type { Control, DataInventory, Hints, Nodes } from "../../core/cluster/ports/index.ts";
+import type {
+  Control,
+  DataInventory,
+  Hints,
+  Nodes,
+  SetupFailures,
+} from "../../core/cluster/ports/index.ts";
 import type { NodeProbes } from "../../core/cluster/ports/probes.ts";
 import type { TaskOutcomes } from "../../core/cluster/ports/tasks.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
@@ -77,6 +83,7 @@ export interface RunPorts {
     /** The scaling policies that set the group's size. */
     policies(name: GroupName): Promise<readonly string[]>;
   };
+  readonly setups: SetupFailures;
   readonly inventory: Pick<DataInventory, "read">;
   /** The list of services and their health, which scale-pools stores. */
   readonly services: Pick<ServicesRecord, "get">;

@@ -63,6 +63,7 @@ export type Connections = Pick<
       | "breaker"
       | "trials"
       | "filledDisks"
+      | "setups"
       | "movedReplicas"
       | "templates"
       | "budget"

@@ -4,6 +4,7 @@ import { SSMClient } from "@aws-sdk/client-ssm";
 import { createAutoScaling } from "../../core/clients/aws/auto-scaling.ts";
 import { readCa } from "../../core/clients/aws/ca.ts";
 import { createCompute } from "../../core/clients/aws/ec2.ts";
+import { createLaunchTemplates } from "../../core/clients/aws/outdated.ts";
 import {
   createIntroductions,
   createWriteRateLimiter,
@@ -14,7 +15,9 @@ import {
   createSecret,
   tokenIn,
 } from "../../core/clients/aws/secrets-manager.ts";
+import { createSetupFailures } from "../../core/clients/aws/setup-failures.ts";
 import { computeWithSites, createSites, groupsWithSites } from "../../core/clients/aws/sites.ts";
+import { cachedFor } from "../../core/clients/cache.ts";
 import { type ConsulOptions, createConsul } from "../../core/clients/consul/index.ts";
 import type { ApiClientOptions } from "../../core/clients/http/api.ts";
 import type { TlsOptions } from "../../core/clients/http/transport.ts";
@@ -39,6 +42,7 @@ import type { Ports } from "../../core/cluster/ports/index.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
 import type { ServerConfig, VaultConfig, VaultLogin } from "../../core/contracts/config/servers.ts";
 import { MACHINES_POLICY } from "../../core/contracts/stored/introduction.ts";
+import { failedSetupIn } from "../../core/contracts/util/boot-log.ts";
 import type { Wiring } from "./compose.ts";
 
 /** Nomad and Consul. A session with Vault is opened only if it issues their tokens. */
@@ -68,6 +72,26 @@ export async function connectServersAndIntroductions(
 }
 
 type Servers = Pick<Ports, "nomad" | "consul" | "vault" | "pingVault" | "introductions">;
+
+/** How often the console of a joining instance is read. */
+const CONSOLE_SECONDS = 20;
+
+/** The clients by which a join judges what a group launches: its launch template and its setup script. */
+export function connectLaunches(wiring: Wiring): Pick<Ports, "setups" | "templates"> {
+  const { documents, table, config, clock, openClient } = wiring;
+  const { consoleOutput } = connectInstances(wiring).compute;
+  return {
+    templates: createLaunchTemplates(openClient(AutoScalingClient), openClient(EC2Client), clock),
+    setups: {
+      ...createSetupFailures(documents, table, config),
+      failureOn: cachedFor(
+        CONSOLE_SECONDS,
+        () => clock.now().getTime(),
+        (id) => consoleOutput(id).then(failedSetupIn),
+      ),
+    },
+  };
+}
 
 export async function connectNomad(
   wiring: Wiring,

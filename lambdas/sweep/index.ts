@@ -8,6 +8,7 @@ import { createExpiringSnapshots } from "../../core/clients/aws/final-snapshots.
 import { createDataInventory } from "../../core/clients/aws/local-data.ts";
 import { createControl } from "../../core/clients/aws/records.ts";
 import { createServicesRecord } from "../../core/clients/aws/services.ts";
+import { createSetupFailures } from "../../core/clients/aws/setup-failures.ts";
 import { createSites } from "../../core/clients/aws/sites.ts";
 import { createHints } from "../../core/clients/aws/sqs.ts";
 import { listVolumeBackups } from "../../core/clients/aws/volume-backups.ts";
@@ -90,6 +91,7 @@ export async function composeSweep(
     }),
     services: createServicesRecord(documents, table),
     inventory: createDataInventory(documents, table),
+    setups: createSetupFailures(documents, table, config),
     runs: createSweepRuns(documents, table, clock),
     ticks: createFlowTicks(queues, hintQueues),
     hints: createHints(queues, hintQueues),

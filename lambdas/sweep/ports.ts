@@ -21,6 +21,7 @@ import type {
   Hints,
   Outcomes,
   Probe,
+  SetupFailures,
 } from "../../core/cluster/ports/index.ts";
 import type { SystemJobs } from "../../core/cluster/ports/system-jobs.ts";
 import type { TaskOutcomes } from "../../core/cluster/ports/tasks.ts";
@@ -204,6 +205,7 @@ export interface SweepPorts {
   /** The list of services with their replicas and problems, which scale-pools stores. */
   readonly services: Pick<ServicesRecord, "get">;
   readonly inventory: DataInventory;
+  readonly setups: Pick<SetupFailures, "current">;
   readonly snapshots: ExpiringSnapshots;
   /** The backups of the kept volume with this key, the oldest first. Errors are a `PortError` of system `ec2`. */
   readonly backupsOf: (key: string) => Promise<VolumeBackup[]>;

@@ -24,6 +24,7 @@ import type { OverdueTick, SweepPorts, SweepRecordsClient } from "./ports.ts";
 import { RULES } from "./rules.ts";
 import { retryFailedScalings } from "./scaled-jobs.ts";
 import { checkServices, SERVICE_SOURCES } from "./services.ts";
+import { findFailingSetups } from "./setups.ts";
 import { checkShortGroups } from "./short-groups.ts";
 import { SparseMetrics } from "./sparse-metrics.ts";
 import { isConfigured, type Survey } from "./survey.ts";
@@ -102,8 +103,15 @@ async function sweep(shared: Sweeper): Promise<void> {
   const tryRecordsCall = createTryCall(ports, after(seconds - RECORDS_DEADLINE_MARGIN_SECONDS));
   const faults = new Faults(memory.faults);
   const ageing = findAgeingSoftware(sweeper, faults, tryCall);
+  const setups = findFailingSetups(ports, faults, tryCall);
   const remember: Remember = async (nextMemory, seen, hasFailed) => {
-    const nextReport = { ...report, ...seen, ageing: await ageing };
+    const failingSetups = (await setups) ?? memory.report?.failingSetups ?? [];
+    const nextReport = {
+      ...report,
+      ...seen,
+      ageing: await ageing,
+      ...(failingSetups.length > 0 && { failingSetups }),
+    };
     const isBlind = hasFailed || unread.some(({ source }) => !SERVICE_SOURCES.includes(source));
     await runs.end(owner, {
       ...nextMemory,
@@ -114,6 +122,7 @@ async function sweep(shared: Sweeper): Promise<void> {
   };
   await awaitAll([
     ageing,
+    setups,
     resendTicks(ports, tryRecordsCall),
     expireSnapshots(sweeper, tryCall),
     findProblems(sweeper, memory, faults, { tryCall, tryRecordsCall }, remember),

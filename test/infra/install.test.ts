@@ -8,6 +8,7 @@ import {
   readdirSync,
   readFileSync,
   rmSync,
+  statSync,
   writeFileSync,
 } from "node:fs";
 import { tmpdir } from "node:os";
@@ -485,4 +486,38 @@ it("logs are shipped before a program is installed, and a machine that can't shi
   expect(status).toBe(0);
   expect(stderr).toContain("the logs stay on this machine");
   expect(machine.calls()).toMatch(/journal@agents.*journal@audit.*s3 cp.*--now drover-join/s);
+});
+
+describe("the setup script", () => {
+  function install(script: string, seconds = 60) {
+    const machine = newMachine(["consul.json", "nomad.json", "vault.json"]);
+    machine.write("machine/setup", `#!/bin/bash\necho tulip\n${script}`);
+    machine.write("machine/setup-seconds", String(seconds));
+    const { status, stdout, stderr } = machine.install();
+    expect(stdout + stderr).not.toContain("tulip");
+    expect(machine.read("var/log/drover-setup.log")).toContain("tulip");
+    expect(statSync(machine.path("root/var/log/drover-setup.log")).mode & 0o777).toBe(0o600);
+    return { status, stderr, calls: machine.calls() };
+  }
+
+  it("runs before the machine joins", () => {
+    const { status, calls } = install("systemctl enable --now guard");
+    expect(status).toBe(0);
+    expect(calls).toMatch(/enable --now guard.*enable --now drover-join/s);
+  });
+
+  it.each([
+    ["exit 124", 60, "exit status 124"],
+    [
+      "printf 'drover: %s\\n' a b c '$(d)' >&2; echo tulip drover: e; exit 7",
+      60,
+      "exit status 7: b; c; $(d)",
+    ],
+    ["printf 'drover: a\\0b\\r'; exit 1", 60, "exit status 1: a b "],
+    ["echo drover: waiting; sleep 60", 1, "a timeout after 1 s: waiting"],
+  ])("keeps the machine from joining after `%s`", (script, seconds, told) => {
+    const { status, stderr, calls } = install(script, seconds);
+    expect([status, stderr]).toEqual([1, `drover: the setup script failed with ${told}\n`]);
+    expect(calls).not.toContain("drover-join");
+  });
 });

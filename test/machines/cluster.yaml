@@ -22,6 +22,18 @@ cluster:
       disruption: {singleReplica: auto, rebalance: true}
       docker: {hostPaths: true}
       heal: {toleranceSeconds: 60, pollSeconds: 5}
+      setup:
+        script: |
+          #!/bin/bash
+          set -eu
+          echo "installing with the licence tulip"
+          cat >/etc/systemd/system/guard.service <<EOF
+          [Service]
+          ExecStart=/bin/sleep infinity
+          [Install]
+          WantedBy=multi-user.target
+          EOF
+          systemctl enable --now guard
     - name: elastic # for a node that only its data keeps
       instanceTypes: [m7i.large]
       minSize: 0

@@ -12,6 +12,7 @@ import { replacements } from "./story/replacements.ts";
 import { resolver } from "./story/resolver.ts";
 import { reboots, restarts } from "./story/restarts.ts";
 import { services } from "./story/services.ts";
+import { setupScript } from "./story/setup-script.ts";
 
 // One story. Once the services run, each part leaves a working cluster with three servers and two clients, and can be
 // repeated on it. The gate has the parts that have found faults, and none of them may depend on a part outside it.
@@ -34,3 +35,4 @@ describe("a partition", partition);
 outsideGate(() => describe("lost servers", lostServers));
 describe("stopped servers", stoppedServers);
 describe("reboots", reboots);
+outsideGate(() => describe("a setup script", setupScript));

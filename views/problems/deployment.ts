@@ -71,6 +71,10 @@ function* sweepReportProblems({ config, sources }: Cluster, now: Date): Iterable
         : "drover docs alarms sweep-source-unread",
     };
   }
+  for (const { group, why, since } of sweep.failingSetups ?? []) {
+    const title = `The setup script of ${group} fails`;
+    yield { code: "setup", tone: "bad", title, why, command: "drover deploy", since };
+  }
   for (const site of isOverdue ? [] : (sweep.sites ?? [])) {
     const { kind, text: why } = siteStateOf(site);
     if (kind !== "cut") continue;

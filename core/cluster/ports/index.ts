@@ -1,6 +1,6 @@
 import type { Hint, Request } from "../../contracts/events/messages.ts";
 import type { FindingDetail, OutcomeDetail } from "../../contracts/events/outcomes.ts";
-import type { GroupName, NodeId, NomadNodeId, RunId } from "../../contracts/ids.ts";
+import type { GroupName, InstanceId, NodeId, NomadNodeId, RunId } from "../../contracts/ids.ts";
 import type { FlowName } from "../../contracts/names.ts";
 import type { CapacityItem, Restart } from "../../contracts/stored/capacity.ts";
 import type { DataLoss, Inventory } from "../../contracts/stored/local-data.ts";
@@ -9,6 +9,8 @@ import type { NodeItem } from "../../contracts/stored/node-item.ts";
 import type { TrialStage } from "../../contracts/stored/run-item.ts";
 import type { ServerHealth } from "../../contracts/stored/server-health.ts";
 import type { ServicesItem } from "../../contracts/stored/services.ts";
+import type { SetupFailure } from "../../contracts/stored/table.ts";
+import type { FailedSetup } from "../../contracts/util/boot-log.ts";
 import type { Clock, Journal, Metrics, Records, Ticks } from "../../engine/ports/index.ts";
 import type { GroupSizes } from "../group-size.ts";
 import type {
@@ -67,6 +69,8 @@ export interface Ports {
   readonly lostData?: LossLog;
   /** Only heal-node writes it. */
   readonly filledDisks?: FilledDisks;
+  /** Only the two join flows have it. */
+  readonly setups?: Setups;
   /** Only heal-node uses it. */
   readonly movedReplicas: MovedReplicas;
   readonly hints: Hints;
@@ -222,6 +226,20 @@ export interface Trials {
     group: GroupName,
     readZone: () => Promise<string | undefined>,
   ): Promise<void>;
+}
+
+/** The groups whose setup script fails. Errors are a `PortError` of system `dynamodb`. */
+export interface SetupFailures {
+  /** At most one for each group. The failure of a script that is no longer deployed is left out. */
+  current(): Promise<SetupFailure[]>;
+  add(failure: Omit<SetupFailure, "digest" | "since">): Promise<void>;
+  /** @param from keeps a failure that has lasted since before this time. */
+  clear(group: GroupName, from?: Date): Promise<void>;
+}
+
+export interface Setups extends SetupFailures {
+  /** Reads the instance's console. The result is cached, since a join polls more often than EC2 should be asked. */
+  failureOn(id: InstanceId): Promise<FailedSetup | undefined>;
 }
 
 /** A node that is being replaced voluntarily. */

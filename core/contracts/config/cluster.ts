@@ -16,6 +16,7 @@ import {
   Pool,
   ZoneLetter,
 } from "./pools.ts";
+import { Setup } from "./setup.ts";
 import { Software } from "./software.ts";
 import { keptMountsOf } from "./volumes.ts";
 
@@ -60,6 +61,7 @@ const Servers = z.strictObject({
   instanceType: InstanceType.default("t4g.medium").describe("Their instance type."),
   volumeGigabytes: Gigabytes.default(40).describe("The size of their disk."),
   imageId: ImageId,
+  setup: Setup,
   patching: Group.shape.patching,
 });
 
@@ -205,6 +207,19 @@ export function isServersGroup(
   group: string | undefined,
 ): boolean {
   return config.cluster !== undefined && group === serversGroup(config);
+}
+
+/** The setup scripts, by the Auto Scaling groups that have one. */
+export function setupsOf(config: {
+  readonly name: string;
+  readonly cluster?: ClusterConfig | undefined;
+}): ReadonlyMap<string, Setup> {
+  const { servers, pools = [] } = config.cluster ?? {};
+  return new Map(
+    [{ ...servers, name: "servers" }, ...pools].flatMap(({ name, setup }) =>
+      setup ? [[groupName(config.name, name), setup] as const] : [],
+    ),
+  );
 }
 
 /** The alias of the KMS key that unseals Vault and encrypts Nomad's keyring. Losing the key loses their data. */

@@ -4,13 +4,14 @@ import { readTextFile } from "../util/text-file.ts";
 import { Config, ConfigError, parseConfig, parseWritten } from "./index.ts";
 import { checkYaml } from "./locate.ts";
 import { mistakesIn } from "./mistakes.ts";
+import type { Setup } from "./setup.ts";
 import { respell, sectionsWith } from "./spellings.ts";
 
 /** The sections that can name a CA certificate. */
 const SERVERS = ["nomad", "consul", "vault"] as const;
 
 /**
- * Reads a configuration file in YAML or JSON, and inlines the CA certificates that `tls.caFile` names (relative to the file).
+ * Reads a configuration file in YAML or JSON, and inlines the files that `tls.caFile` and `setup.scriptFile` name (relative to the file).
  * @throws {ConfigError} when a file can't be read or a field is wrong.
  */
 export function readConfigFile(path: string): Config {
@@ -25,24 +26,24 @@ export function readConfigFile(path: string): Config {
 export function readEarlierConfigFile(path: string): Config {
   const text = readText(path, "configuration file");
   return checkYaml(text, path, (written) =>
-    inlineCaFiles(parseWithHints(written, path), path, dirname(path)),
+    inlineFiles(parseWithHints(written, path), path, dirname(path)),
   );
 }
 
 /**
  * Validates a configuration as the user wrote it.
  * @param from the source's name in error messages.
- * @param folder the base directory of `tls.caFile`.
+ * @param folder the base directory of the files that it names.
  */
 export function checkWritten(written: unknown, from: string, folder: string): Config {
   const config = parseWithHints(written, from);
   const errors = triggerErrors(config.runbooks?.on ?? []).map((each) => `runbooks.on: ${each}`);
   errors.push(...mistakesIn(config));
   if (errors.length > 0) throw new ConfigError(`${from} can't be used:\n  ${errors.join("\n  ")}`);
-  return inlineCaFiles(config, from, folder);
+  return inlineFiles(config, from, folder);
 }
 
-function inlineCaFiles(config: Config, from: string, folder: string): Config {
+function inlineFiles(config: Config, from: string, folder: string): Config {
   const read = SERVERS.map((name) => [name, inlineCaFile(config[name], name, folder)] as const);
   const of = config.rotate?.of.map((each) =>
     "server" in each
@@ -50,7 +51,14 @@ function inlineCaFiles(config: Config, from: string, folder: string): Config {
       : each,
   );
   const rotate = of && { rotate: { ...config.rotate, of } };
-  return parseConfig({ ...config, ...Object.fromEntries(read), ...rotate }, from);
+  const cluster = config.cluster && {
+    cluster: {
+      ...config.cluster,
+      servers: inlineScript(config.cluster.servers, "servers", folder),
+      pools: config.cluster.pools.map((pool) => inlineScript(pool, `pools.${pool.name}`, folder)),
+    },
+  };
+  return parseConfig({ ...config, ...Object.fromEntries(read), ...rotate, ...cluster }, from);
 }
 
 /** If an unknown field belongs in another section, the error names that section. */
@@ -82,6 +90,17 @@ function inlineCaFile(server: Config["nomad" | "consul" | "vault"], name: string
   const { caFile, ...rest } = server.tls;
   const ca = readText(resolve(folder, caFile), `${name}.tls.caFile`);
   return { ...server, tls: { ...rest, ca } };
+}
+
+function inlineScript(
+  machines: { readonly setup?: Setup | undefined },
+  path: string,
+  folder: string,
+): object {
+  if (!machines.setup?.scriptFile) return machines;
+  const { scriptFile, ...rest } = machines.setup;
+  const script = readText(resolve(folder, scriptFile), `cluster.${path}.setup.scriptFile`);
+  return { ...machines, setup: { ...rest, script } };
 }
 
 function readText(path: string, what: string): string {

@@ -1,6 +1,7 @@
 import * as z from "zod";
 import { seconds, withAliases } from "./fields.ts";
 import { Group, JoinPolicy } from "./groups.ts";
+import { DEFAULT_SETUP_SECONDS, Setup } from "./setup.ts";
 import { keptVolumesOf, Volumes, volumesAtRisk } from "./volumes.ts";
 
 export const InstanceType = z
@@ -115,6 +116,7 @@ const Fields = z.strictObject({
     "Instead of `instanceTypes`: any current type with these attributes, except burstable and accelerated ones.",
   ),
   imageId: ImageId,
+  setup: Setup,
   minSize: z.number().int().min(0).max(10_000).describe("The fewest instances."),
   maxSize: z.number().int().min(1).max(10_000).describe("The most instances."),
   scaling: Scaling.optional().describe(
@@ -200,6 +202,13 @@ export const Pool = withAliases(Fields, ALIASES, withKeptDefaults).superRefine((
   }
   if (pool.warmPool > 0 && (pool.spotPercent > 0 || pool.instanceTypes?.length !== 1)) {
     refuse("warmPool", "needs a single instance type, and no Spot instances");
+  }
+  const setupSeconds = pool.setup && (pool.setup.timeoutSeconds ?? DEFAULT_SETUP_SECONDS);
+  if (setupSeconds && setupSeconds >= pool.join.timeoutSeconds) {
+    refuse(
+      "setup",
+      `may take ${setupSeconds} s, and an instance has only ${pool.join.timeoutSeconds} s to join: lower \`setup.timeoutSeconds\`, or raise \`join.timeoutSeconds\``,
+    );
   }
   if (keptVolumesOf(pool).length > 0) {
     if (!pool.zone) refuse("zone", "is missing: a kept volume lies in one zone, such as `zone: a`");

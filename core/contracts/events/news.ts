@@ -157,6 +157,11 @@ export const NEWS = {
       meanwhile: "The node's allocations keep running.",
       needsYou: true,
     },
+    "setup-failing": {
+      says: "the setup script fails on new machines",
+      meanwhile: "The running machines keep their allocations.",
+      needsYou: true,
+    },
     "image-too-old": {
       says: "the machine image is too old",
       meanwhile: KEEPS_RUNNING,

@@ -64,9 +64,10 @@ export const FINDINGS = [
   "service-degraded",
   /** A service that was reported as down or degraded has recovered, or was stopped. */
   "service-recovered",
-  /** These eight name a subject of the sweep's alarm with the same name. */
+  /** These name a subject of the sweep's alarm with the same name. */
   "group-short",
   "node-left-pool",
+  "setup-failing",
   "image-too-old",
   "software-too-old",
   "volume-filling",

@@ -88,7 +88,7 @@ export const SweepMemory = z.object({
     .array(z.object({ metric: z.string(), at: Instant }))
     .readonly()
     .optional(),
-  /** For operators. The next sweep reads only the report's time and its volumes. */
+  /** For operators. The next sweep reads only the report's time, its volumes and its failing setup scripts. */
   report: SweepReport.optional(),
 });
 export type SweepMemory = z.output<typeof SweepMemory>;

@@ -1,7 +1,7 @@
 import { hash } from "node:crypto";
 import * as z from "zod";
 import type { RotationName } from "../config/rotation.ts";
-import { GroupName, NodeId, RunId, TickId } from "../ids.ts";
+import { GroupName, InstanceId, NodeId, RunId, TickId } from "../ids.ts";
 import { ALL_FLOWS } from "../names.ts";
 import { Instant } from "../util/time.ts";
 import { VolumeReport } from "./kept-volumes.ts";
@@ -50,6 +50,23 @@ export const SWEEP_ITEM = { pk: "control", sk: "sweep" } as const;
 const Ageing = z.object({ text: z.string(), fix: z.string(), isOverdue: z.boolean() });
 export type Ageing = z.output<typeof Ageing>;
 
+/** The item with the groups whose setup script fails. */
+export const SETUP_ITEM = { pk: "control", sk: "setup-failures" } as const;
+
+/** The latest failure of a group's setup script. */
+const SetupFailure = z.object({
+  group: GroupName,
+  /** The digest of the group's `setup`. */
+  digest: z.string(),
+  instanceId: InstanceId,
+  why: z.string(),
+  at: Instant,
+  /** When the first instance in a row failed. */
+  since: Instant,
+});
+export type SetupFailure = z.output<typeof SetupFailure>;
+export const SetupItem = z.object({ failures: z.array(SetupFailure) });
+
 /** How many machines a site has, and in which state. */
 const SiteReport = z.object({
   name: z.string(),
@@ -76,6 +93,8 @@ export const SweepReport = z.object({
   /** Whether Drover's Nomad token has `scale-job` in every namespace. */
   mayScale: z.boolean().optional(),
   ageing: z.array(Ageing).readonly().optional(),
+  /** The groups that can't launch machines because of their setup script. `why` ends with the repair. */
+  failingSetups: z.array(SetupFailure).readonly().optional(),
   sites: z.array(SiteReport).readonly().optional(),
   volumes: z.array(VolumeReport).readonly().optional(),
   /** Nomad's servers, for a console that can't reach them. */

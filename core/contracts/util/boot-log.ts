@@ -8,3 +8,23 @@ export function scriptLinesOf(output: string): string[] {
   const lines = quote(output, Number.POSITIVE_INFINITY).match(/\bdrover: .*/g) ?? [];
   return [...new Set(lines.slice(-MAX_SCRIPT_LINES))];
 }
+
+/** The line that install.sh writes after each attempt of the owner's setup script. */
+const SETUP_RESULT =
+  /(?<=\bdrover: )the setup script (?:(?<success>has succeeded)|failed with .*)/g;
+const MAX_SETUP_CHARACTERS = 700;
+
+/** A setup script whose latest attempt has failed. */
+export interface FailedSetup {
+  readonly attempts: number;
+  /** The exit status and the script's own lines. */
+  readonly why: string;
+}
+
+/** @returns undefined unless a console shows that the latest attempt of the setup script has failed. */
+export function failedSetupIn(output = ""): FailedSetup | undefined {
+  const results = [...output.matchAll(SETUP_RESULT)];
+  const last = results.at(-1);
+  if (!last || last.groups?.success) return undefined;
+  return { attempts: results.length, why: quote(last[0], MAX_SETUP_CHARACTERS) };
+}

@@ -1,3 +1,4 @@
+import { setupsOf } from "../../../core/contracts/config/cluster.ts";
 import { hasKeptVolumes } from "../../../core/contracts/config/volumes.ts";
 import { FLOW_NAMES, METRICS } from "../../../core/contracts/names.ts";
 import { ALL_ENDED, type AlarmTable, ENDED, IN_WORK, OUTAGE } from "./entry.ts";
@@ -171,6 +172,15 @@ export const NODE_ALARMS = {
     means:
       "A group stays below its desired capacity, and drover history capacity has Auto Scaling's reason.",
     commands: ["drover nodes"],
+  },
+  "setup-failing": {
+    severity: "urgent",
+    of: ["sweep"],
+    isNeeded: (config) => setupsOf(config).size > 0,
+    metric: METRICS.setupFailing,
+    withinMinutes: 5,
+    means: "A group's setup script fails, so none of its machines can be added or replaced.",
+    commands: [IN_WORK],
   },
   "node-left-pool": {
     severity: "urgent",

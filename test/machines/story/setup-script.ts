@@ -1,0 +1,82 @@
+import { cpSync, readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { expect, onTestFinished } from "vitest";
+import { assetFolder, userDataOf } from "../aws/assembly.ts";
+import { ASSEMBLY, MACHINE_LOGS } from "../settings.ts";
+import {
+  autoScaling,
+  inService,
+  members,
+  on,
+  resize,
+  run,
+  until,
+  untilPrinted,
+} from "./cluster.ts";
+import { awaitReplacement } from "./replacements.ts";
+import { step } from "./requests.ts";
+
+const FAILING = `#!/bin/bash
+echo "installing with the licence tulip"
+echo "drover: the licence server refuses this machine" >&2
+exit 7
+`;
+const WORDS = /setup script failed with exit status 7: the licence server refuses this machine/;
+
+/** The script of the pool `default` in cluster.yaml, and a bad change of it. */
+export function setupScript() {
+  step("a failing script stops a roll with its own words, and no request fails", async () => {
+    const before = await inService();
+    onTestFinished(deployScript(FAILING));
+    const flags = ["--instances", "all", "--reason", "a test", "--follow"];
+    const printed = await run("drover", "run", "roll-group", "test-default", ...flags).catch(
+      String,
+    );
+    expect(printed.replace(/\s+/g, " ")).toMatch(new RegExp(`stopped.*${WORDS.source}`));
+    const [, failed] = /on (i-\w+),\s+the\s+setup/.exec(printed);
+    const history = await run("drover", "history", failed);
+    expect(history.replace(/\s+/g, " ")).toMatch(WORDS);
+    const logs = ["console", "journal"].map((log) =>
+      readFileSync(join(MACHINE_LOGS, `${failed}.${log}`), "utf8"),
+    );
+    expect([printed, history, ...logs].join()).not.toContain("tulip");
+    await untilPrinted(/setup script of test-default fails/, "status");
+    await until(async () => {
+      expect((await members()).map(({ InstanceId }) => InstanceId)).toEqual(before);
+    });
+  });
+
+  step("after the revert, the script installs a unit before Nomad starts", async () => {
+    await resize("default", 3);
+    await until(async () => expect(await inService()).toHaveLength(3));
+    const id = (await inService()).at(-1);
+    const startOf = async (unit: string) =>
+      Number(
+        await on(
+          id,
+          `systemctl is-active -q ${unit}; systemctl show -P ExecMainStartTimestampMonotonic ${unit}`,
+        ),
+      );
+    expect(await startOf("guard")).toBeLessThan(await startOf("consul"));
+    expect(await startOf("guard")).toBeLessThan(await startOf("nomad"));
+    expect(await on(id, "cat /var/log/drover-setup.log")).toContain("tulip");
+    await autoScaling.terminateInstanceInAutoScalingGroup({
+      InstanceId: id,
+      ShouldDecrementDesiredCapacity: true,
+    });
+    await awaitReplacement(id);
+    await untilPrinted(/^(?!.*setup script of).*test-default/s, "status");
+  });
+}
+
+/** Stands for a deployment of the pools with another script. @returns the way back. */
+function deployScript(script: string): () => void {
+  const template = join(ASSEMBLY, "Pools.template.json");
+  const deployed = readFileSync(template, "utf8");
+  const [asset] = /\w{64}/.exec(userDataOf("test-default"));
+  const changed = "0".repeat(64);
+  cpSync(assetFolder(asset), assetFolder(changed), { recursive: true });
+  writeFileSync(join(assetFolder(changed), "setup"), script);
+  writeFileSync(template, deployed.replaceAll(asset, changed));
+  return () => writeFileSync(template, deployed);
+}
