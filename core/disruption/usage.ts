@@ -8,6 +8,7 @@ import { nodesOf, type Share } from "../contracts/config/groups.ts";
 import type { Request } from "../contracts/events/messages.ts";
 import type { NomadNodeId } from "../contracts/ids.ts";
 import { isFallback } from "../contracts/stored/node-item.ts";
+import type { FreeSlots } from "../contracts/stored/table.ts";
 import { PortError } from "../engine/ports/index.ts";
 import { ifUnreadable } from "../engine/stored.ts";
 import { countUnavailable, isDrainedOrHoldsSlot, isNodeOf } from "./budget.ts";
@@ -42,7 +43,16 @@ export interface Applicant {
 /** A pool's state at one moment, which can be evaluated against any set of other slot holders. */
 interface Usage {
   whyFull(held: readonly SlotHolder[]): Obstacle | undefined;
+  freeSlots(held: readonly SlotHolder[]): FreeSlots[];
   neighbours(held: readonly SlotHolder[]): Promise<Neighbours>;
+}
+
+/** The budget of a pool, or of its part in a zone, in nodes. */
+interface BudgetUse {
+  readonly where: string;
+  readonly size: number;
+  readonly unavailable: number;
+  readonly limit: number;
 }
 
 /** Reads how much of a pool's disruption budget is in use. @param isRecentEnough whether cached responses may be used. */
@@ -75,24 +85,29 @@ export async function readUsage(
   const fallbacks = await findFallbacks(subject, whole);
   const isActive = ({ nodeId }: SlotHolder): boolean =>
     !fallbacks.some((each) => each.nodeId === nodeId);
+  function budgetsWith(holders: readonly SlotHolder[]): BudgetUse[] {
+    const { held = [], gone = [] } = Object.groupBy(
+      holders.filter(isActive).filter(({ nodeId }) => location.has(nodeId)),
+      ({ nodeId }) => (ended.has(nodeId) ? "gone" : "held"),
+    );
+    const useOf = (where: string, part: Roster, share: Share): BudgetUse => {
+      // Auto Scaling spreads a surge over the zones.
+      const surgeShare = Math.ceil((surge * part.size) / Math.max(1, location.roster.size));
+      const serving = without([...gone, ...fallbacks], ignoringRollCordons(cordoned, part));
+      const unavailable = countUnavailable(serving, held, self, surgeShare);
+      return { where, unavailable, size: part.size, limit: nodesOf(share, part.size) };
+    };
+    const ofPool = useOf(location.name, location.roster, policies.budget.pool);
+    return inZone ? [ofPool, useOf(`zone ${zone}`, inZone, policies.budget.zone)] : [ofPool];
+  }
   return {
-    whyFull(holders) {
-      const { held = [], gone = [] } = Object.groupBy(
-        holders.filter(isActive).filter(({ nodeId }) => location.has(nodeId)),
-        ({ nodeId }) => (ended.has(nodeId) ? "gone" : "held"),
-      );
-      const whyFullIn = (where: string, part: Roster, share: Share): Obstacle | undefined => {
-        // Auto Scaling spreads a surge over the zones.
-        const surgeShare = Math.ceil((surge * part.size) / Math.max(1, location.roster.size));
-        const serving = without([...gone, ...fallbacks], ignoringRollCordons(cordoned, part));
-        const unavailable = countUnavailable(serving, held, self, surgeShare);
-        return whyFull(where, unavailable, part.size, share);
-      };
-      return (
-        whyFullIn(location.name, location.roster, policies.budget.pool) ??
-        (inZone && whyFullIn(`zone ${zone}`, inZone, policies.budget.zone))
-      );
-    },
+    whyFull: (holders) => budgetsWith(holders).map(whyFull).find(Boolean),
+    freeSlots: (holders) =>
+      budgetsWith(holders).map(({ where, limit, unavailable }) => ({
+        pool,
+        where,
+        count: limit - unavailable,
+      })),
     async neighbours(held) {
       const [leaving, draining] = await Promise.all([
         findLeaving(subject, nomadNodeId, roster, held),
@@ -178,13 +193,7 @@ function without(gone: readonly SlotHolder[], roster: Roster): Roster {
   return { ...roster, nodes };
 }
 
-function whyFull(
-  where: string,
-  unavailable: number,
-  size: number,
-  share: Share,
-): Obstacle | undefined {
-  const limit = nodesOf(share, size);
+function whyFull({ where, unavailable, size, limit }: BudgetUse): Obstacle | undefined {
   if (unavailable < limit) return undefined;
   const detail = `${unavailable} of ${size} nodes are unavailable, and at most ${limit} may be`;
   return { why: `the disruption budget of ${where} is used up`, detail };

@@ -113,7 +113,7 @@ export abstract class WorkPass<Stored extends WorkRecord> {
   }
 
   /** Writes an observation to the journal. @param code lets programs find this line and read its `fields`. */
-  saw(text: string, code?: string, fields: Pick<Line, "why" | "move"> = {}): void {
+  saw(text: string, code?: string, fields: Pick<Line, "why" | "move" | "freeSlots"> = {}): void {
     this.note("saw", text, code ? { code, ...fields } : {});
   }
 
@@ -135,7 +135,7 @@ export abstract class WorkPass<Stored extends WorkRecord> {
   protected note(
     kind: Line["kind"],
     text: string,
-    fields: Pick<Line, "code" | "outcome" | "why" | "move"> = {},
+    fields: Pick<Line, "code" | "outcome" | "why" | "move" | "freeSlots"> = {},
   ): void {
     const at = this.now;
     const tookMilliseconds = at.getTime() - this.#stepBeganAt.getTime();

@@ -1,5 +1,6 @@
 import type { SlotHolder } from "../cluster/ports/index.ts";
 import { poolOf } from "../cluster/subject.ts";
+import { CODES, type FreeSlots } from "../contracts/stored/table.ts";
 import { addSeconds, secondsBetween } from "../contracts/util/time.ts";
 import type { Obstacle } from "../disruption/obstacles.ts";
 import type { Applicant, Neighbours } from "../disruption/usage.ts";
@@ -45,6 +46,7 @@ export async function takeSlot(pass: Pass, condition?: Condition): Promise<Obsta
     const held = await ports.budget.holders(pool, holder.nodeId);
     const usage = await readUsage(pass, applicantOf(pass), pool, false);
     const unmet = await condition?.(await usage.neighbours(held));
+    noteFreeSlots(pass, usage.freeSlots(held));
     return usage.whyFull(held) ?? unmet ?? takeKeptSlot(pass, holder, until);
   }
   const result = await pass.act(
@@ -59,6 +61,18 @@ export async function takeSlot(pass: Pass, condition?: Condition): Promise<Obsta
     },
   );
   return typeof result === "object" ? result : undefined;
+}
+
+/**
+ * A dry run takes no slot, so its nodes don't see each other, and the run adds them up from these lines. Only nodes that are
+ * held keep their slots. One that is unavailable already needs no further slot.
+ */
+function noteFreeSlots(pass: Pass, freeSlots: readonly FreeSlots[]): void {
+  const { request, node, lines } = pass;
+  if (request?.action !== "drain" && request?.action !== "cordon") return;
+  if (!node?.eligible || node.status !== "ready" || lines.some((line) => line.freeSlots)) return;
+  const parts = freeSlots.map(({ where, count }) => `${Math.max(0, count)} in ${where}`);
+  pass.saw(`free slots in the disruption budget: ${parts.join(", ")}`, CODES.budget, { freeSlots });
 }
 
 /**

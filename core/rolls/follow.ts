@@ -3,7 +3,7 @@ import type { Config } from "../contracts/config/index.ts";
 import { runbookOf } from "../contracts/events/runbooks.ts";
 import { groupOfRun, isReplaced, type RunNode, requestKey } from "../contracts/stored/run-item.ts";
 import { runProgress } from "../contracts/stored/run-progress.ts";
-import { CODES, PERSIST_BEFORE_ACTING } from "../contracts/stored/table.ts";
+import { CODES, type FreeSlots, PERSIST_BEFORE_ACTING } from "../contracts/stored/table.ts";
 import { type Again, finish, waitFor } from "../engine/engine.ts";
 import { statusOf } from "../nodes/status.ts";
 import { type Asks, followed, isPickupOverdue, movesOf, secondsWaited } from "./drains.ts";
@@ -95,6 +95,8 @@ export function stopIfAsked(roll: Roll): RunResult | undefined {
   return finish("stopped", `${why}${blocked && `; blocked: ${blocked}`}${effectsOf(roll.nodes)}`);
 }
 
+const WOULD_WAIT = "would wait for the disruption budget";
+
 /** The outcome of a request that names its nodes. */
 export function concludeNodes({ nodes, asked, record, config }: Roll): RunResult {
   const failed = nodes.filter(({ hasFailed }) => hasFailed);
@@ -105,8 +107,15 @@ export function concludeNodes({ nodes, asked, record, config }: Roll): RunResult
   if (!asked.dryRun || asksOf(record, config).flow === "heal-node")
     return finish("done", `${count}${effectsOf(nodes)}`);
   const blocked = nodes.filter(({ phase }) => phase === "blocked");
-  if (blocked.length === 0) return finish("done", `${count} would go ahead`);
-  return finish("done", `${blocked.length} of ${nodes.length} nodes would be blocked`);
+  const waiting = nodes.filter(({ phase }) => phase === "waiting");
+  const verdict =
+    blocked.length > 0
+      ? `${blocked.length} of ${nodes.length} nodes would be blocked`
+      : `${nodes.length - waiting.length} of ${nodes.length} nodes would go ahead`;
+  return finish(
+    "done",
+    waiting.length > 0 ? `${verdict}, and ${waiting.length} ${WOULD_WAIT}` : verdict,
+  );
 }
 
 /** Follows a dry run or a diagnosis. The flow logs what it would do in the run's journal, and then a line that marks the end. */
@@ -114,13 +123,14 @@ export function followDryRuns(roll: Roll): undefined {
   const { record, config, now } = roll;
   if (record.stopped) return;
   const lines = roll.read("journal");
+  const reserve = createSlotCounter();
   const nodes = roll.nodes.map(({ nodeId, group }): RunNode => {
     const lineOf = (code: string) =>
       lines.find((line) => line.nodeId === nodeId && line.code === code);
     const [blocked, restarts] = [lineOf(CODES.dryRunBlocked), lineOf(CODES.restarts)];
     const verdict = blocked
       ? { phase: "blocked" as const, state: blocked.text }
-      : restarts && { state: restarts.text };
+      : (reserve(lineOf(CODES.budget)?.freeSlots ?? []) ?? (restarts && { state: restarts.text }));
     if (lineOf(CODES.dryRunFinished)) return { nodeId, group, isOver: true, ...verdict };
     if (!isPickupOverdue(record, now)) return { nodeId, group };
     const state = `${asksOf(record, config).flow} has not answered`;
@@ -128,6 +138,22 @@ export function followDryRuns(roll: Roll): undefined {
   });
   roll.update({ nodes });
   repeatRequests(roll, nodes);
+}
+
+/** Hands out the free slots of the disruption budget to the nodes of a dry run. A node that gets none would wait. */
+function createSlotCounter(): (
+  budgets: readonly FreeSlots[],
+) => Pick<RunNode, "phase" | "state"> | undefined {
+  const taken: FreeSlots[] = [];
+  return (budgets) => {
+    const full = budgets.find(
+      ({ pool, where, count }) =>
+        taken.filter((each) => each.pool === pool && each.where === where).length >= count,
+    );
+    if (full) return { phase: "waiting", state: `${WOULD_WAIT} of ${full.where}` };
+    taken.push(...budgets);
+    return undefined;
+  };
 }
 
 /** Whether the run's flow only shows what it would do. */

@@ -240,6 +240,8 @@ export const CODES = {
   dryRunBlocked: "verdict-blocked",
   /** A line of a dry run that has a `move`. */
   move: "move",
+  /** A line of a dry run that has `freeSlots`. */
+  budget: "budget",
   /** What the disruption check could not judge. The line has a `why`. */
   unverified: "unverified",
   /** Marks a run's line that says how many of its nodes are done, and the run's wait for the remaining nodes. */
@@ -279,6 +281,10 @@ const PlannedMove = z.object({
 });
 export type PlannedMove = z.output<typeof PlannedMove>;
 
+/** How many more nodes of a pool, or of its part in a zone, may become unavailable. */
+const FreeSlots = z.object({ pool: z.string(), where: z.string(), count: z.number() });
+export type FreeSlots = z.output<typeof FreeSlots>;
+
 /** A line of a node's journal as the table holds it. */
 export const JournalItem = z.object({
   nodeId: NodeId,
@@ -295,6 +301,7 @@ export const JournalItem = z.object({
   outcome: z.string().optional(),
   why: z.string().optional(),
   move: PlannedMove.optional(),
+  freeSlots: z.array(FreeSlots).readonly().optional(),
   /** How long the step had taken when this was written. */
   tookMilliseconds: z.number(),
   /** The dry run to which the line belongs. */
@@ -312,5 +319,6 @@ export const LineItem = JournalItem.pick({
   outcome: true,
   why: true,
   move: true,
+  freeSlots: true,
 });
 export type LineItem = z.output<typeof LineItem>;
