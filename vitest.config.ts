@@ -16,6 +16,7 @@ const LONG = [
   "test/scenarios/*.test.ts",
   "test/drain-client/!(drain|last-task|local-data|spot|verify|windows).test.ts",
   "test/heal-node/{limits,services}.test.ts",
+  "test/issue-certificates/certificates-of-500-machines.test.ts",
   "test/join-client/{fails,outages}.test.ts",
   "test/rotate-tokens/{clocks,first-value,trouble,watch,wrapped-trouble}.test.ts",
   "test/run-runbook/{patching,roll,roll-cordon,roll-surge,roll-tasks,sequence}.test.ts",
@@ -41,6 +42,7 @@ const OUTSIDE_GATE = [
   "test/scenarios/{breakers-try-again,full-disk-beside-a-database,node-or-job,system-job-updates}.test.ts",
   "test/scenarios/{breaker-probe,budget,image-is-corrected,join-after-a-sealed-vault,kept-volumes}.test.ts",
   "test/scenarios/{database-host-in-a-network-cut,roll-has-a-way-back}.test.ts",
+  "test/scenarios/{own-image,setup-script}.test.ts",
   "test/simulation/{convergence,deployments,rotations,season}.test.ts",
 ];
 

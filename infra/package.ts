@@ -49,7 +49,8 @@ export function writePackage(
       analyticsReporting: false,
       defaultStackSynthesizer: synthesizer,
     });
-    const { artifactId } = buildApp(app, config, options);
+    // A package needs no bootstrap stack.
+    const { artifactId } = buildApp(app, { ...config, bootstrapQualifier: undefined }, options);
     const { template } = app.synth().getStackArtifact(artifactId);
     const files = new Map<string, string | Uint8Array>([
       ["template.json", `${JSON.stringify(template, null, 1)}\n`],

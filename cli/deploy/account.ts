@@ -9,7 +9,9 @@ import { UserError } from "../../views/errors.ts";
 import { printError } from "../output.ts";
 import { property, resourcesOf, type Stack, type StackTemplate } from "./assembly.ts";
 import { attempt, type Obstacle } from "./attempt.ts";
+import { changesRoles, checkBoundary } from "./boundary.ts";
 import { checkChangedMachines, checkMachines } from "./machines.ts";
+import { checkOwnImages } from "./own-images.ts";
 import { checkEbsKey, checkPublicBuckets } from "./settings.ts";
 import { UNFINISHED } from "./stack-status.ts";
 
@@ -32,8 +34,8 @@ export async function checkQuotas(
 /**
  * Checks for account settings that would reject what this deployment adds. A setting that can't be read does not block
  * the deployment.
- * @throws {UserError} if instances would not launch, or if the account blocks the public bucket from which IAM reads
- * the signing keys of jobs' workload identities.
+ * @throws {UserError} if roles could not be created, instances would not launch, or the account blocks the public bucket
+ * from which IAM reads the signing keys of jobs' workload identities.
  */
 export async function checkSettings(
   stacks: { readonly deployed: readonly StackTemplate[]; readonly wanted: readonly Stack[] },
@@ -54,6 +56,8 @@ export async function checkSettings(
         )
       : [],
     isAdded(hasPublicBucket) ? checkPublicBuckets(config) : [],
+    changesRoles(complete, stacks.wanted) ? checkBoundary(config) : [],
+    checkOwnImages(config),
   ]);
   report(found.flat());
 }

@@ -1,4 +1,5 @@
 import { AssumeRoleCommand, STSClient } from "@aws-sdk/client-sts";
+import { qualifierOf } from "../../core/contracts/config/account.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
 
 /** The options of an AWS client. Without `credentials`, the client uses the shell's. */
@@ -27,4 +28,15 @@ export async function assumeRole(RoleArn: string, RoleSessionName: string): Prom
 
 export function partitionOf({ region }: Pick<Config, "region">): string {
   return region.startsWith("cn-") ? "aws-cn" : region.startsWith("us-gov-") ? "aws-us-gov" : "aws";
+}
+
+/** The fields that determine the names of the bootstrap stack's resources. */
+export type Bootstrapped = Pick<Config, "account" | "region" | "bootstrapQualifier">;
+
+/** The name of the bootstrap stack's bucket, or of one of its roles. */
+export function bootstrapName(
+  resource: "assets" | "file-publishing-role" | "cfn-exec-role",
+  config: Bootstrapped,
+): string {
+  return `cdk-${qualifierOf(config)}-${resource}-${config.account}-${config.region}`;
 }

@@ -1,4 +1,5 @@
 import { type Config, functionsOf } from "../../core/contracts/config/index.ts";
+import { memoryOf } from "../../core/contracts/config/size.ts";
 import { allKeptVolumes, backupsOf, GP3_BASELINE } from "../../core/contracts/config/volumes.ts";
 import { FUNCTIONS, type FunctionName } from "../../core/contracts/functions.ts";
 import { METRICS, type MetricName } from "../../core/contracts/names.ts";
@@ -179,15 +180,16 @@ function idleLines(all: Finder, config: Config): Line[] {
   const runs = sum(names, runsOf);
   const hasCapacity = config.groups.some(({ capacity }) => capacity);
   const checks = hasCapacity ? CHECKS_A_MINUTE * MINUTES_A_MONTH : 0;
-  const seconds = runs * ASSUMED.runSeconds + checks * ASSUMED.checkSeconds;
+  const megabyteSeconds =
+    sum(names, (name) => runsOf(name) * ASSUMED.runSeconds * memoryOf(name, config)) +
+    checks * ASSUMED.checkSeconds * memoryOf("scale-pools", config);
   const polls = all("Lambda::EventSourceMapping").length * POLLS_A_MINUTE * MINUTES_A_MONTH;
-  const gigabytes = config.functions.memoryMegabytes / 1_024;
   const secretReads = runsOf("first-start") * ASSUMED.firstStartSecretReads;
   const builds = (all("CodeBuild::Project").length * HOURS_A_MONTH) / 24;
   return [
     // Each message is sent, received and deleted.
     ["SQS requests", polls + 3 * (runs + checks), PRICES.sqsRequest],
-    ["GB-seconds of Lambda", seconds * gigabytes, PRICES.lambdaGigabyteSecond],
+    ["GB-seconds of Lambda", megabyteSeconds / 1_024, PRICES.lambdaGigabyteSecond],
     ["DynamoDB write units", runs * ASSUMED.writeUnits, PRICES.writeUnit],
     ["GB of function logs", ((runs + checks) * ASSUMED.logBytes) / 1e9, PRICES.logGigabyte],
     ["kms:GetPublicKey requests", runsOf("issue-certificates"), PRICES.asymmetricKeyRequest],

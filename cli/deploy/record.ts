@@ -7,7 +7,7 @@ import {
 import * as z from "zod";
 import type { Config } from "../../core/contracts/config/index.ts";
 import { UserError } from "../../views/errors.ts";
-import { assumeRole, partitionOf } from "./cdk-roles.ts";
+import { assumeRole, type Bootstrapped, bootstrapName, partitionOf } from "./cdk-roles.ts";
 import { isDenied } from "./stack-status.ts";
 
 const DeploymentRecord = z.looseObject({
@@ -35,10 +35,8 @@ const DeploymentRecord = z.looseObject({
 export type DeploymentRecord = z.output<typeof DeploymentRecord>;
 
 /** The fields that determine where a deployment's record is stored. */
-export type RecordLocation = Pick<Config, "name" | "account" | "region">;
+export type RecordLocation = Pick<Config, "name"> & Bootstrapped;
 
-/** The CDK's default bootstrap qualifier, which Drover's stacks use. */
-const QUALIFIER = "hnb659fds";
 const MAX_ATTEMPTS = 5;
 /** The errors with which S3 rejects a conditional write that has lost a race. */
 const CONFLICTS = ["PreconditionFailed", "ConditionalRequestConflict", "NoSuchKey"];
@@ -84,15 +82,15 @@ export function changeRecord(
  * The record is in the CDK's asset bucket, which exists before the first stack and after the last, and which
  * every deployer can write.
  */
-function objectOf({ name, account, region }: RecordLocation): {
+function objectOf(location: RecordLocation): {
   Bucket: string;
   Key: string;
   ExpectedBucketOwner: string;
 } {
   return {
-    Bucket: `cdk-${QUALIFIER}-assets-${account}-${region}`,
-    Key: `drover/${name}/deployment.json`,
-    ExpectedBucketOwner: account,
+    Bucket: bootstrapName("assets", location),
+    Key: `drover/${location.name}/deployment.json`,
+    ExpectedBucketOwner: location.account,
   };
 }
 
@@ -110,7 +108,7 @@ async function withS3Client<Result>(
     return await work(new S3Client(options));
   } catch (error) {
     if (!isDenied(error)) throw error;
-    const role = `arn:${partitionOf(location)}:iam::${account}:role/cdk-${QUALIFIER}-file-publishing-role-${account}-${region}`;
+    const role = `arn:${partitionOf(location)}:iam::${account}:role/${bootstrapName("file-publishing-role", location)}`;
     const identity = await assumeRole(role, "drover-lease").catch((assumeError: unknown) =>
       Promise.reject(isDenied(assumeError) ? error : assumeError),
     );

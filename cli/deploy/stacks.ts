@@ -1,5 +1,6 @@
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { qualifierOf } from "../../core/contracts/config/account.ts";
 import { archivesOf, softwareParameters } from "../../infra/machines/software.ts";
 import { UserError } from "../../views/errors.ts";
 import { copySoftware, readParameter } from "../commands/software.ts";
@@ -25,13 +26,19 @@ export interface Job extends Configured {
 }
 
 export async function bootstrap(job: Job, stack: Stack): Promise<void> {
-  const { account, region } = job.config;
+  const { account, region, bootstrapQualifier, permissionsBoundary } = job.config;
   const version = await readParameter(stack.bootstrapParameter, region).catch(unlessDenied);
   if (version === DENIED)
     return print(
       "These credentials may not read the bootstrap version. The CDK's toolkit checks it instead.",
     );
   if (version) return print("The account is already bootstrapped.");
+  // A bootstrap could rename the resources of another qualifier's stack, or create an administrator without the boundary.
+  if (bootstrapQualifier || permissionsBoundary) {
+    throw new UserError(
+      `nothing was changed: ${region} has no bootstrap stack with the qualifier ${qualifierOf(job.config)}. Correct bootstrapQualifier, or have an administrator bootstrap the account: see drover docs company-account`,
+    );
+  }
   print(
     "The CDK needs the stack CDKToolkit: a bucket, an image repository and roles, of which one is an administrator.",
   );

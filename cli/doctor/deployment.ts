@@ -30,6 +30,7 @@ import {
 import { describeOverdueSweep, sweepProblems } from "../../views/sweep.ts";
 import { isStuck } from "../../views/work.ts";
 import { connectTable, tableOfStack, tablesOf, withConfig } from "../deployment.ts";
+import { checkDurations } from "./durations.ts";
 import { type Finding, ok, type Result, runCheck, type Subject, unsure, wrong } from "./finding.ts";
 
 interface TableLookup {
@@ -122,6 +123,7 @@ export function checkDeployment(
     ["work", () => checkOperations(table)],
     ["credentials", () => checkCredentials(table, config)],
     ["functions", () => checkFunctions(config)],
+    ["durations", () => checkDurations(config, new Date())],
     ["events", () => checkEvents(config, bus, file)],
   ];
 }

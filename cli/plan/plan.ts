@@ -1,4 +1,5 @@
 import { isDeepStrictEqual } from "node:util";
+import { qualifierOf } from "../../core/contracts/config/account.ts";
 import { groupName } from "../../core/contracts/config/cluster.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
 import type { Software } from "../../core/contracts/config/software.ts";
@@ -21,7 +22,7 @@ import { removedPools, withDeployedLimits } from "./pools.ts";
 import { findDanglingReferences } from "./references.ts";
 import { compareResources } from "./resources.ts";
 import { findRetained, type Retained } from "./retained.ts";
-import { anotherDeployment } from "./rules/index.ts";
+import { anotherDeployment, judgeQualifier } from "./rules/index.ts";
 import { compareSizes, warnOfUnreadSizes } from "./sizes.ts";
 import { withDeployedPlugins } from "./storage.ts";
 import { planTransition, type Transition } from "./transition.ts";
@@ -173,6 +174,7 @@ function planWithoutDeployedConfig(
     wanted.stacks,
     [],
   );
+  changes.push(...compareQualifiers(stacks, wanted.config));
   if (unread) {
     const effect = warning(
       `The edits are not checked, since the deployed configuration can't be read: ${unread}. Check them with drover plan --from.`,
@@ -193,6 +195,18 @@ function planWithoutDeployedConfig(
     ...planOf([...changes, ...compareSoftware({ after: withSoftware(wanted.config), facts })]),
     isNew: true,
   };
+}
+
+/** Without the deployed configuration, a template's bootstrap parameter still shows the qualifier. */
+function compareQualifiers(stacks: readonly StackTemplate[], config: Config): Change[] {
+  const to = qualifierOf(config);
+  const [from = to] = stacks
+    .flatMap(({ parameters }) => parameters)
+    .flatMap((each) => /^\/cdk-bootstrap\/(.+)\/version$/.exec(String(each))?.[1] ?? []);
+  const effect = judgeQualifier(from, to);
+  return effect
+    ? [{ path: "bootstrapQualifier", edit: `${from} → ${to}`, from, to, ...effect }]
+    : [];
 }
 
 function costOf({ stacks, config }: Revision): number {

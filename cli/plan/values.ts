@@ -28,8 +28,11 @@ function printable(path: string, value: unknown): unknown {
   if (value === undefined) return undefined;
   if (CONFIDENTIAL.test(path)) return "(hidden)";
   if (typeof value === "string") {
-    return value.startsWith("-----BEGIN")
-      ? `(PEM ${createHash("sha256").update(value).digest("hex").slice(0, 8)})`
+    const kind = path.endsWith(".setup.script")
+      ? "script"
+      : value.startsWith("-----BEGIN") && "PEM";
+    return kind
+      ? `(${kind} ${createHash("sha256").update(value).digest("hex").slice(0, 8)})`
       : value.replace(/(?<=:\/\/)[^/@\s]+@/g, "(hidden)@");
   }
   if (Array.isArray(value)) return value.map((each) => printable(path, each));

@@ -274,3 +274,6 @@ export function notificationTopicName(deployment: string): string {
  * own increase from a later deployment's.
  */
 export const MAX_SIZE_TAG = "drover-max-size";
+
+/** The root device of Amazon Linux. */
+export const ROOT_DEVICE = "/dev/xvda";

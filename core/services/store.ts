@@ -16,10 +16,18 @@ const WRITE_SECONDS = 2;
 /**
  * Stores the list of services for the sweep, and for users without a route to Nomad. If the read fails, the previous list
  * stays.
+ * @returns why the read has failed, if it has.
  */
-export function storeServices({ read, record }: ServicesPorts): Promise<void> {
-  return record.update(async (previous) => {
+export async function storeServices({
+  read,
+  record,
+}: ServicesPorts): Promise<PortError | undefined> {
+  let error: PortError | undefined;
+  await record.update(async (previous) => {
     const list = await reserving(WRITE_SECONDS, () => read(previous)).catch(asPortError);
-    return list instanceof PortError ? { failure: oneLine(list.message, 500) } : list;
+    if (!(list instanceof PortError)) return list;
+    error = list;
+    return { failure: oneLine(list.message, 500) };
   });
+  return error;
 }

@@ -28,6 +28,7 @@ import { DroverBus, RunbookRule } from "./events.ts";
 import { type CodeOptions, FunctionCode } from "./function-code.ts";
 import { introductionPolicy } from "./instance-access.ts";
 import { Network } from "./network.ts";
+import { addBoundary } from "./owners-policies.ts";
 import { type Checked, checkSettings, type Settings, wrongProps } from "./settings.ts";
 import { NodeTable } from "./table.ts";
 import { addTags } from "./tags.ts";
@@ -42,9 +43,12 @@ export interface DroverGroup extends Omit<Settings["groups"][number], "name" | "
   readonly launchHook?: boolean;
 }
 
-/** The fields of the configuration file, with the CDK's objects in the place of names. Account and Region are the stack's. */
+/** The fields of the configuration file, with the CDK's objects in the place of names. Account, Region and qualifier are the stack's. */
 export interface DroverAutomationProps
-  extends Omit<Settings, "account" | "region" | "vpc" | "groups" | "cluster" | "platform"> {
+  extends Omit<
+    Settings,
+    "account" | "region" | "bootstrapQualifier" | "vpc" | "groups" | "cluster" | "platform"
+  > {
   /** The network of the servers, in which the functions run. */
   readonly vpc: IVpc;
   /** @default the private subnets */
@@ -113,6 +117,7 @@ export class DroverAutomation extends Construct {
     });
     for (const group of objects?.groups ?? []) this.#addHooks(group, network);
     addTags(this, config);
+    addBoundary(this, config);
     warnAbout(this, checked);
   }
 
@@ -235,7 +240,7 @@ function checkProps(scope: Construct, props: DroverAutomationProps): Checked {
     ...(props.groups ?? [{}]).flatMap((group, n) =>
       group.autoScalingGroup ? [] : `groups.${n}.autoScalingGroup: is missing`,
     ),
-    ...["account", "region", "cluster", "platform"].flatMap((field) =>
+    ...["account", "region", "bootstrapQualifier", "cluster", "platform"].flatMap((field) =>
       field in props ? `${field}: is no prop of DroverAutomation` : [],
     ),
   ];

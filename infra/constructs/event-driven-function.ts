@@ -13,6 +13,7 @@ import { LogGroup } from "aws-cdk-lib/aws-logs";
 import { Construct } from "constructs";
 import { CONFIG_FILE_NAME } from "../../core/contracts/config/deployed.ts";
 import { concurrencyOf } from "../../core/contracts/config/index.ts";
+import { memoryOf } from "../../core/contracts/config/size.ts";
 import { FUNCTIONS, type FunctionName } from "../../core/contracts/functions.ts";
 import { ENVIRONMENT, type FlowName } from "../../core/contracts/names.ts";
 import { TIMINGS, timingsOf } from "../../core/contracts/util/time.ts";
@@ -60,7 +61,7 @@ export class EventDrivenFunction extends Construct {
     super(scope, id);
     const { name, config, table, bus, network } = props;
     const functionName = `${config.name}-${name}`;
-    const { memoryMegabytes, maxConcurrency, logRetentionDays, environment } = config.functions;
+    const { maxConcurrency, logRetentionDays, environment } = config.functions;
     const permissions = withKeys(this, FUNCTION_PERMISSIONS[name](this, props), props.keys);
     this.secrets = permissions.secrets ?? [];
     this.work = new WorkQueue(this, "Work", name);
@@ -81,7 +82,7 @@ export class EventDrivenFunction extends Construct {
       handler: "index.handler",
       runtime: Runtime.NODEJS_24_X,
       architecture: Architecture.ARM_64,
-      memorySize: memoryMegabytes,
+      memorySize: memoryOf(name, config),
       timeout: Duration.seconds(timingsOf(name).functionTimeoutSeconds),
       ...(load === "snapshots" && { ephemeralStorageSize: Size.gibibytes(10) }),
       role: this.role,

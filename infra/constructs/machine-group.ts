@@ -8,6 +8,7 @@ import {
   type ISecurityGroup,
   LaunchTemplate,
   MachineImage,
+  SecurityGroup,
 } from "aws-cdk-lib/aws-ec2";
 import { type IRole, ManagedPolicy } from "aws-cdk-lib/aws-iam";
 import { Construct } from "constructs";
@@ -17,7 +18,7 @@ import { newestImageParameter } from "../../core/contracts/config/patching.ts";
 import type { Pool } from "../../core/contracts/config/pools.ts";
 import { DEFAULT_SETUP_SECONDS } from "../../core/contracts/config/setup.ts";
 import { volumePath } from "../../core/contracts/config/volumes.ts";
-import { HOOKS, MAX_SIZE_TAG } from "../../core/contracts/names.ts";
+import { HOOKS, MAX_SIZE_TAG, ROOT_DEVICE } from "../../core/contracts/names.ts";
 import { formatVersionsTag, VERSIONS_TAG } from "../../core/contracts/versions.ts";
 import { shipLogs } from "../machines/logs.ts";
 import { installedVersions } from "../machines/software.ts";
@@ -26,6 +27,7 @@ import type { PoolAttachments } from "../platform/platform.ts";
 import type { FoundationStack } from "../stacks/foundation-stack.ts";
 import { Installer } from "./installer.ts";
 import { introductionPolicyName, onlyOwnParameters } from "./instance-access.ts";
+import { addNamedPolicies } from "./owners-policies.ts";
 
 /** The fields of a pool have the meaning that they have in the configuration. */
 interface MachineGroupProps extends Partial<Pool>, PoolAttachments {
@@ -78,6 +80,10 @@ export class MachineGroup extends Construct {
       ...instancesOf(props, template),
       capacityRebalance: spotPercent > 0,
       targetGroupArns: props.targetGroupArn ? [props.targetGroupArn] : undefined,
+      // Drover has an instance replaced by marking it unhealthy, which `IgnoreUnhealthy` would ignore in the shifted zone.
+      availabilityZoneImpairmentPolicy: props.zonalShift
+        ? { zonalShiftEnabled: true, impairedZoneHealthCheckBehavior: "ReplaceUnhealthy" }
+        : undefined,
       healthCheckType: "EC2",
       // The launch hook holds an instance until it works. Any further wait would only delay a replacement.
       healthCheckGracePeriod: 0,
@@ -178,6 +184,7 @@ export class MachineGroup extends Construct {
       ),
     );
     if (props.policy) installer.role.addManagedPolicy(props.policy);
+    addNamedPolicies(installer.role, props.policyArns);
     return installer;
   }
 
@@ -199,7 +206,7 @@ export class MachineGroup extends Construct {
       role: installer.role,
       securityGroup: props.securityGroup,
       blockDevices: [
-        disk("/dev/xvda", props.volumeGigabytes),
+        disk(ROOT_DEVICE, props.volumeGigabytes),
         ...volumes.flatMap(({ gigabytes, keep }, at) =>
           keep ? [] : disk(deviceOf(at), gigabytes),
         ),
@@ -209,6 +216,10 @@ export class MachineGroup extends Construct {
       requireImdsv2: true,
       httpPutResponseHopLimit: 1,
     });
+    for (const id of props.securityGroupIds ?? [])
+      template.addSecurityGroup(
+        SecurityGroup.fromSecurityGroupId(this, id, id, { mutable: false }),
+      );
     Tags.of(template).add("Name", props.name);
     return template;
   }

@@ -1,6 +1,7 @@
 import { Token } from "aws-cdk-lib";
 import { deferredValue } from "../../core/contracts/config/deployed.ts";
 import { type Config, ConfigError } from "../../core/contracts/config/index.ts";
+import { UNKNOWN_ACCOUNT } from "../../core/contracts/config/mistakes.ts";
 
 /**
  * A token is the CDK's placeholder for a value that only CloudFormation knows. The schema of the configuration can't
@@ -18,7 +19,8 @@ type Path = readonly (string | number)[];
 
 /** The fields that can take a token, each with a valid value that is checked instead. `n` tells tokens apart. */
 const STAND_INS: readonly (readonly [field: RegExp, (n: number, text: string) => string])[] = [
-  [/^account$/, () => "000000000000"],
+  [/^account$/, () => UNKNOWN_ACCOUNT],
+  [/^permissionsBoundary$/, () => "arn:aws:iam::aws:policy/token"],
   [/^groups\.\d+\.name$|^rotate\..*\.groups\.\d+$/, (n) => `group-of-token-${n}`],
   [/(Secret|\.secret)$/, (n) => `secret-of-token-${n}`],
   // The port has to be known, since a security group opens it.

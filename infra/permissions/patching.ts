@@ -37,6 +37,7 @@ export function patchGroups(scope: Construct, config: Config): Permissions {
   const fromTemplate = { ArnLike: { "ec2:LaunchTemplate": ec2("launch-template") } };
   const because =
     "Auto Scaling checks with a dry run that the caller may launch from the template; the conditions keep to that.";
+  const owners = new Set(["amazon", stack.account, ...groups.flatMap(({ owners = [] }) => owners)]);
   const parts = ["instance", "volume", "network-interface", "subnet", "security-group"];
   return combine(
     describe("ec2:DescribeImages", "ec2:DescribeLaunchTemplateVersions"),
@@ -55,7 +56,7 @@ export function patchGroups(scope: Construct, config: Config): Permissions {
       because: "It has no condition key for the template, and launches nothing by itself.",
     }),
     allow(["ec2:RunInstances"], [ec2("image", "")], {
-      conditions: { ...fromTemplate, StringEquals: { "ec2:Owner": ["amazon", stack.account] } },
+      conditions: { ...fromTemplate, StringEquals: { "ec2:Owner": [...owners] } },
       because,
     }),
     allow(["ec2:CreateTags"], [ec2("instance"), ec2("volume")], {

@@ -51,6 +51,8 @@ export class Ingress extends Construct {
     platform.registerNodes(pool, targets.targetGroupArn);
     this.#logRequests(balancer);
     this.#alarm(targets);
+    if (ingress.zonalShift !== undefined)
+      balancer.setAttribute("zonal_shift.config.enabled", String(ingress.zonalShift));
     if (ingress.waf) this.#filterRequests(balancer);
     platform.output("LoadBalancerName", balancer.loadBalancerDnsName, `The target of *.${domain}`);
   }

@@ -1,9 +1,8 @@
-import { Aws, RemovalPolicy, Validations } from "aws-cdk-lib";
+import { RemovalPolicy, Validations } from "aws-cdk-lib";
 import {
   AnyPrincipal,
   CfnOIDCProvider,
   Effect,
-  ManagedPolicy,
   Policy,
   PolicyStatement,
   Role,
@@ -20,6 +19,7 @@ import {
   type JobRole,
 } from "../../core/contracts/config/platform-parts.ts";
 import { acknowledgeWildcards } from "../constructs/function-role.ts";
+import { addNamedPolicies } from "../constructs/owners-policies.ts";
 import { allow, combine, type Permissions } from "../permissions/statements.ts";
 import type { Platform } from "./platform.ts";
 
@@ -74,13 +74,7 @@ export class JobRoles extends Construct {
         StringLike: { [`${issuer}:sub`]: subject },
       }),
     });
-    for (const [index, arn] of policyArns.entries()) {
-      role.addManagedPolicy(ManagedPolicy.fromManagedPolicyArn(role, `Managed${index}`, arn));
-      Validations.of(role).acknowledge({
-        id: `AwsSolutions::AwsSolutions-IAM4[Policy::${arn.replace(Aws.PARTITION, "<AWS::Partition>")}]`,
-        reason: "The policy was chosen for this one job.",
-      });
-    }
+    addNamedPolicies(role, policyArns);
     if (statements.length > 0) {
       const policy = new Policy(role, "Permissions", {
         statements: [...statements],

@@ -1,19 +1,27 @@
-import { CfnResource, CfnWaitConditionHandle, type StackProps } from "aws-cdk-lib";
+import {
+  CfnResource,
+  CfnWaitConditionHandle,
+  DefaultStackSynthesizer,
+  type StackProps,
+} from "aws-cdk-lib";
 import type { Construct } from "constructs";
 import type { Config } from "../../core/contracts/config/index.ts";
 import { STACKS } from "../../core/contracts/names.ts";
 import type { FromConfig } from "../constructs/automation.ts";
+import { addBoundary } from "../constructs/owners-policies.ts";
 import { addTags } from "../constructs/tags.ts";
 import { AutomationStack } from "./automation-stack.ts";
 import { PlatformStack } from "./platform-stack.ts";
 
 /** The name, place and protection of one of a deployment's stacks. */
 export function stackProps(config: Config, name: keyof typeof STACKS): StackProps {
+  const { bootstrapQualifier: qualifier } = config;
   return {
     stackName: `${config.name}-${name}`,
     description: `Drover: ${STACKS[name]}`,
     env: { account: config.account, region: config.region },
     terminationProtection: config.cluster?.terminationProtection,
+    ...(qualifier && { synthesizer: new DefaultStackSynthesizer({ qualifier }) }),
   };
 }
 
@@ -41,9 +49,10 @@ export function addAutomation(
   return { stack, services };
 }
 
-/** Tags the resources of a stack, and keeps it if it has none. */
+/** Tags the resources of a stack, bounds its roles, and keeps it if it has none. */
 export function finishStack(stack: Construct, config: Config): void {
   addTags(stack, config);
+  addBoundary(stack, config);
   // The CDK deletes a stack without resources, which termination protection refuses. This resource does nothing.
   if (!stack.node.findAll().some(CfnResource.isCfnResource))
     new CfnWaitConditionHandle(stack, "Empty");

@@ -1,4 +1,12 @@
-import { Duration, RemovalPolicy, Stack, type StackProps, Token, Validations } from "aws-cdk-lib";
+import {
+  CfnOutput,
+  Duration,
+  RemovalPolicy,
+  Stack,
+  type StackProps,
+  Token,
+  Validations,
+} from "aws-cdk-lib";
 import {
   type IPeer,
   type ISecurityGroup,
@@ -44,6 +52,10 @@ export class FoundationStack extends Stack {
     const deployment = config.name;
     this.vpc = vpc ?? existingVpc(this, config);
     this.firewall = new Firewall(this, "Firewall", this.vpc, networkOf(config));
+    new CfnOutput(this, "ClientSecurityGroupId", {
+      value: this.firewall.clients.securityGroupId,
+      description: "The security group of all Nomad clients, for the rules of your databases",
+    });
     this.sealKey = new Key(this, "SealKey", {
       alias: sealKeyAlias(deployment),
       description: `Unseals Vault and encrypts Nomad's keyring in ${deployment}: without it their data is lost`,

@@ -1,4 +1,5 @@
 import { createPublicKey, type KeyObject, type X509Certificate } from "node:crypto";
+import { crc32 } from "node:zlib";
 import type { Compute, Instance } from "../../core/cluster/ports/aws.ts";
 import { certificateNames, serversGroup } from "../../core/contracts/config/cluster.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
@@ -35,8 +36,11 @@ export async function issueCertificates(message: Message, issuer: Issuer): Promi
     );
   }
   const request = await issuer.parameters.request(message.event.detail.name);
-  if (request?.publicKey)
-    await issueIfNeeded(await lookUpMachine(request, issuer), await issuer.authority(), issuer);
+  if (!request?.publicKey) return;
+  const machine = await lookUpMachine(request, issuer);
+  const authority = await issuer.authority();
+  const pending = await findPending(machine, authority, issuer);
+  if (pending) await issue(machine, pending, authority, issuer);
 }
 
 /** A request, with EC2's view of the machine that owns the parameter. */
@@ -52,6 +56,11 @@ async function lookUpMachine(request: Request, issuer: Issuer): Promise<Machine>
   return { ...request, instance, isOutside };
 }
 
+/** Their certificates take four calls. By default, Parameter Store allows an account 40 reads a second. */
+const MACHINES_AT_ONCE = 40;
+/** How long a check issues and deletes. The next check continues. */
+const WRITE_SECONDS = 4;
+
 async function checkAll(issuer: Issuer): Promise<void> {
   const { parameters, metrics, clock } = issuer;
   const startedAt = clock.now();
@@ -61,12 +70,27 @@ async function checkAll(issuer: Issuer): Promise<void> {
   }
   const requests = await parameters.requests();
   const machines = await Promise.all(requests.map((request) => lookUpMachine(request, issuer)));
-  // One after the other: Parameter Store accepts few writes a second.
-  for (const machine of machines) {
-    const report = (error: unknown) =>
-      reportFailure(`the certificate request of ${machine.id} failed: ${error}`, issuer);
-    await checkExpiry(machine, issuer).catch(report);
-    await issueIfNeeded(machine, authority, issuer).catch(report);
+  const report = ({ id }: Machine, error: unknown): void =>
+    reportFailure(`the certificate request of ${id} failed: ${error}`, issuer);
+  const writes: { readonly machine: Machine; readonly write: () => Promise<void> }[] = [];
+  async function check(machine: Machine): Promise<void> {
+    if ((await checkExpiry(machine, issuer)) === "gone") {
+      writes.push({ machine, write: () => parameters.remove(machine.id) });
+      return;
+    }
+    const pending = await findPending(machine, authority, issuer);
+    if (pending) writes.push({ machine, write: () => issue(machine, pending, authority, issuer) });
+  }
+  for (let first = 0; first < machines.length; first += MACHINES_AT_ONCE) {
+    const some = machines.slice(first, first + MACHINES_AT_ONCE);
+    await Promise.all(some.map((each) => check(each).catch((error) => report(each, error))));
+  }
+  const until = addSeconds(clock.now(), WRITE_SECONDS);
+  // One after the other, since Parameter Store accepts few writes a second. Each check begins elsewhere, so that requests
+  // which keep failing can't use up the time of the others.
+  const first = crc32(startedAt.toISOString()) % (writes.length || 1);
+  for (const { machine, write } of [...writes.slice(first), ...writes.slice(0, first)]) {
+    if (clock.now() < until) await write().catch((error) => report(machine, error));
   }
   await checkLostRequests(requests, issuer);
   metrics.seconds(METRICS.certificateCheckSeconds, secondsBetween(startedAt, clock.now()));
@@ -78,22 +102,23 @@ function reportFailure(text: string, { metrics, log }: Issuer): void {
   log.warn(text);
 }
 
-/** Raises the alarm if a running machine's certificate expires soon, and deletes a terminated machine's leftover parameters. */
+/** Raises the alarm if a running machine's certificate expires soon. @returns `gone` if the machine's parameters are left over. */
 async function checkExpiry(
   machine: Machine,
   { parameters, metrics, log, clock }: Issuer,
-): Promise<void> {
+): Promise<"gone" | undefined> {
   const { id, instance, isOutside, inUseUntil } = machine;
-  if (instance?.state === "terminated") return parameters.remove(id);
+  if (instance?.state === "terminated") return "gone";
   const expiresAt = inUseUntil ?? (await parameters.certificate(id))?.validToDate;
-  if (!expiresAt) return;
+  if (!expiresAt) return undefined;
   const secondsLeft = secondsBetween(clock.now(), expiresAt);
   // An instance unknown to EC2 keeps its parameters until the certificate expires: without them it could never renew.
-  if (!instance && !isOutside && secondsLeft < 0) return parameters.remove(id);
+  if (!instance && !isOutside && secondsLeft < 0) return "gone";
   const isRunning = isOutside || instance?.state === "running";
-  if (!isRunning || secondsLeft >= LIFETIME_SECONDS.machine / 3) return;
+  if (!isRunning || secondsLeft >= LIFETIME_SECONDS.machine / 3) return undefined;
   metrics.count(METRICS.certificateExpiring);
   log.warn(`the certificate that ${id} uses expires at ${formatTime(expiresAt)}`);
+  return undefined;
 }
 
 /** The longest `join.timeoutSeconds` of a pool. A younger instance may still be waiting for its introduction. */
@@ -119,25 +144,40 @@ async function checkLostRequests(requests: readonly Request[], issuer: Issuer): 
   }
 }
 
-/** Issues a certificate for the requested key, unless that key already has one from this CA. */
-async function issueIfNeeded(
+/** A certificate that is to be issued. */
+interface PendingCertificate {
+  readonly key: KeyObject;
+  readonly subject: Subject;
+}
+
+/** @returns undefined unless the machine has requested a certificate for a key that has none from this CA. */
+async function findPending(
   machine: Machine,
+  authority: Authority,
+  { parameters, config, log }: Issuer,
+): Promise<PendingCertificate | undefined> {
+  const { id, publicKey } = machine;
+  const refuse = (why: string): undefined => void log.warn(`${id} gets no certificate: ${why}`);
+  if (!publicKey) return undefined;
+  const key = readKey(publicKey);
+  if (!key) return refuse("its request has no P-256 public key");
+  const issued = await parameters.certificate(id);
+  if (issued && authority.hasIssued(issued) && issued.publicKey.equals(key)) return undefined;
+  const subject = subjectOf(machine, config);
+  return subject
+    ? { key, subject }
+    : refuse("EC2 does not show it running in a group of the cluster");
+}
+
+/** Issues the certificate, if the machine has written its request itself. */
+async function issue(
+  machine: Machine,
+  { key, subject }: PendingCertificate,
   authority: Authority,
   issuer: Issuer,
 ): Promise<void> {
   const { parameters, config, log } = issuer;
-  const { id, publicKey } = machine;
-  if (!publicKey) return;
-  const key = readKey(publicKey);
-  if (!key) return log.warn(`${id} gets no certificate: its request has no P-256 public key`);
-  const issued = await parameters.certificate(id);
-  if (issued && authority.hasIssued(issued) && issued.publicKey.equals(key)) return;
-  const subject = subjectOf(machine, config);
-  if (!subject) {
-    return log.warn(
-      `${id} gets no certificate: EC2 does not show it running in a group of the cluster`,
-    );
-  }
+  const { id } = machine;
   const writer = (await parameters.writerOf(machine)) ?? "an unknown caller";
   if (!isMachineItself(writer, id, machine.instance?.group, config)) {
     return reportFailure(

@@ -42,7 +42,7 @@ export function composeIssuer(
         clock,
         warn: (text) => log.warn(text),
       }),
-    parameters: createCertificateParameters(systemsManager, config),
+    parameters: createCertificateParameters(systemsManager, config, batchScheduler),
     instance: createInstanceReader(ec2, batchScheduler),
     findInstancesLaunchedBefore: (group, time) => findLaunchedBefore(ec2, group, time),
     metrics,

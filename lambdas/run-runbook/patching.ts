@@ -52,7 +52,8 @@ function countProblems(state: PatchState, { ports: { metrics, clock } }: Runner)
   const isGone = state.imageProblem === "no longer exists" && !state.fallback;
   if (isGone || state.imagesBuiltBefore(ago(maxImageAgeDays)).length > 0)
     metrics.count(METRICS.imageTooOld);
-  if (state.isRejected(state.fleet.newest)) metrics.count(METRICS.imageRejected);
+  const lacksOwnImage = state.group.owners && !state.fleet.newest;
+  if (lacksOwnImage || state.isRejected(state.fleet.newest)) metrics.count(METRICS.imageRejected);
 }
 
 /** The shortest time that the runbook Roll Group accepts as `within`. */

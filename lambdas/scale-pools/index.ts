@@ -11,7 +11,8 @@ import { createHints, sendDelayed } from "../../core/clients/aws/sqs.ts";
 import { once } from "../../core/clients/cache.ts";
 import { pingVault } from "../../core/clients/vault/ping.ts";
 import type { CapacityCheck } from "../../core/contracts/events/messages.ts";
-import { limitedTo } from "../../core/engine/ports/deadline.ts";
+import { addSeconds, secondsBetween } from "../../core/contracts/util/time.ts";
+import { limitedTo, PartlyRead } from "../../core/engine/ports/deadline.ts";
 import { type ServicesPorts, storeServices } from "../../core/services/store.ts";
 import { DEPLOYED, readEnvironment, wire } from "../runtime/compose.ts";
 import {
@@ -48,17 +49,36 @@ export function scalePoolsHandler(
   const scaler = once(() => compose(observability));
   return messageHandler(observability, async ({ message }) => {
     const composed = await scaler();
-    const { services } = composed;
+    const report = (error: Error): void =>
+      observability.logger.error(`the list of services was not stored: ${error.message}`);
+    if (message.kind === "capacity-check" && message.listUntil)
+      return continueList(composed, message.listUntil).catch(report);
+    const beganAt = composed.ports.clock.now();
     try {
       await scalePools(message, composed);
     } finally {
       // The alarm service-down needs the list even after a failed pass. The sweep notices a list that is out of date.
-      if (services && message.kind === "scheduled")
-        await storeServices(services).catch((error: Error) =>
-          observability.logger.error(`the list of services was not stored: ${error.message}`),
-        );
+      if (message.kind === "scheduled") await beginList(composed, beganAt).catch(report);
     }
   });
+}
+
+/** After a longer pass, the list of services gets an invocation of its own. */
+const SHORT_PASS_SECONDS = 4;
+/** How long a minute's list is continued. Its last invocation should end before the next minute's pass. */
+const LIST_SECONDS = 45;
+
+function beginList(scaler: Scaler, passBeganAt: Date): Promise<void> {
+  const { ports } = scaler;
+  const until = addSeconds(passBeganAt, LIST_SECONDS);
+  const isShort = secondsBetween(passBeganAt, ports.clock.now()) < SHORT_PASS_SECONDS;
+  return isShort ? continueList(scaler, until) : ports.checkIn(1, until);
+}
+
+/** After a cold start, the nodes and jobs of a large cluster take several invocations to read. */
+async function continueList({ services, ports }: Scaler, until: Date): Promise<void> {
+  const error = services && (await storeServices(services));
+  if (error instanceof PartlyRead && ports.clock.now() < until) await ports.checkIn(1, until);
 }
 
 /**
@@ -97,7 +117,8 @@ export async function composeScaler(
     nodes: createNodes(documents, table),
     control: createControl(documents, table, clock, config.mode),
     hints: createHints(queues, hintQueues),
-    checkIn: (seconds: number) => sendDelayed(queues, queueUrl, check, seconds),
+    checkIn: (seconds: number, listUntil?: Date) =>
+      sendDelayed(queues, queueUrl, { ...check, listUntil }, seconds),
     probe: wiring.probe,
     metrics,
     clock,

@@ -39,8 +39,8 @@ export interface ScalePorts
   failedScalings(): Promise<readonly FailedScaling[]>;
   /** The names of the groups with a roll in progress. */
   rolling(): Promise<ReadonlySet<unknown>>;
-  /** Queues a capacity check for scale-pools, delayed by `seconds`. */
-  checkIn(seconds: number): Promise<void>;
+  /** Queues a capacity check for scale-pools, delayed by `seconds`. `CapacityCheck` explains `listUntil`. */
+  checkIn(seconds: number, listUntil?: Date): Promise<void>;
 }
 
 /** What scale-pools reads of Nomad. */

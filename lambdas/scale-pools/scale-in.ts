@@ -29,15 +29,17 @@ export async function scaleIn(
   // them.
   const rolling = plan.due.length > 0 ? await pass.ports.rolling() : new Set();
   const rollingGroups = survey.nodeGroups.filter(({ name }) => rolling.has(name));
-  const changed = new Map<Candidate, Candidate>();
-  for (const candidate of plan.due) {
+  const checks = plan.due.map(async (candidate) => {
     const isPoolRolling = rollingGroups.some(
       ({ config }) => config.join.nodePool === candidate.node.nodePool,
     );
     if (isPoolRolling)
       blockedGroups.set(candidate.nodeGroup, "a roll of its node pool is in progress");
     const since = isPoolRolling ? survey.now : await unneededSince(candidate, pass);
-    const checked = { ...candidate, since };
+    return [candidate, { ...candidate, since }] as const;
+  });
+  const changed = new Map<Candidate, Candidate>();
+  for (const [candidate, checked] of await Promise.all(checks)) {
     changed.set(candidate, dueAt(checked) > survey.now ? checked : requestRemoval(pass, checked));
   }
   for (const [nodeGroup, why] of blockedGroups)

@@ -304,3 +304,22 @@ it.each([
   expect(await alarmsAfter(days)).toEqual([]);
   expect(await world.introductions.remove(id)).toBe(count);
 });
+
+it("a check stops issuing in time, and forged requests do not starve the others", async () => {
+  for (let n = 0; n < 4; n++)
+    write(await world.launch("test-general"), { publicKey: newKey() }, session("developer/me"));
+  const id = await world.launch("test-general");
+  write(id, { publicKey: newKey() });
+  const { parameters } = world.aws;
+  const history = parameters.history.bind(parameters);
+  const began = world.clock.now().getTime();
+  // Each request takes two seconds.
+  const { mock } = vi.spyOn(parameters, "history").mockImplementation(history);
+  vi.spyOn(world.clock, "now").mockImplementation(
+    () => new Date(began + 2_000 * mock.calls.length),
+  );
+  await world.check();
+  expect(mock.calls).toHaveLength(2);
+  for (let n = 0; n < 100 && !issuedTo(id); n++) await world.check();
+  expect(issuedTo(id)).toBeDefined();
+});

@@ -17,6 +17,8 @@ export interface Caller {
   /** The name of a role, or a service of AWS such as `events.amazonaws.com`. */
   readonly role: string;
   readonly statements: readonly unknown[];
+  /** The statements of its permissions boundary. */
+  readonly boundary?: readonly unknown[];
   readonly context?: Readonly<Record<string, string | string[]>>;
 }
 
@@ -54,7 +56,7 @@ export const BUS = arnOf(idIn("AWS::Events::EventBus", ""));
  * @throws when a policy is wrong, or has a condition that AWS does not know for the action.
  */
 export async function decide(
-  { role, statements, context = {} }: Caller,
+  { role, statements, boundary, context = {} }: Caller,
   action: string,
   resource: string,
   more: Readonly<Record<string, string | string[]>> = {},
@@ -89,6 +91,9 @@ export async function decide(
       },
       identityPolicies: isService ? [] : [{ name: "own", policy: policy(statements) }],
       serviceControlPolicies: [{ orgIdentifier: "root", policies }],
+      ...(boundary && {
+        permissionBoundaryPolicies: [{ name: "boundary", policy: policy(boundary) }],
+      }),
       resourceControlPolicies: [],
       ...(own.length > 0 && { resourcePolicy: policy(own) }),
     },

@@ -1,4 +1,7 @@
+import { qualifierOf } from "../../../core/contracts/config/account.ts";
+import { functionsOf } from "../../../core/contracts/config/index.ts";
 import { notifiedEmails } from "../../../core/contracts/config/notifications.ts";
+import { memoryOf } from "../../../core/contracts/config/size.ts";
 import { listed } from "../../../core/contracts/util/text.ts";
 import { type Effect, type Rules, refused, safe, warning } from "../change.ts";
 import { ACCESS } from "./access.ts";
@@ -53,9 +56,26 @@ export const RULES: Rules = {
       warning(`Policies and cost reports that depend on the old value of ${keys} stop matching.`),
     safe("Resources are tagged in place. Running instances get the tags when they are replaced."),
   ),
+  permissionsBoundary: ifRemoved(
+    warning(
+      "The roles lose their boundary. The deployment fails if CloudFormation's own boundary forbids that.",
+    ),
+    warning(
+      "It applies at once to the roles of all functions, machines and jobs: what the boundary does not allow stops working. It can prevent a rollback to 0.7.0.",
+    ),
+  ),
+  bootstrapQualifier: ({ before, after }) =>
+    judgeQualifier(qualifierOf(before), qualifierOf(after)),
   "journal.retentionDays": ifLower(warning("New entries of the history expire sooner.")),
   ...under("functions", {
-    memoryMegabytes: ifLower(warning("The functions get slower, and can run out of memory.")),
+    memoryMegabytes: ({ before, after }) => {
+      const gains = functionsOf(after).map(
+        (name) => memoryOf(name, after) - memoryOf(name, before),
+      );
+      if (gains.some((gain) => gain < 0))
+        return warning("The functions get slower, and can run out of memory.");
+      return gains.some(Boolean) ? APPLIES_AT_ONCE : undefined;
+    },
     maxConcurrency: ifLower(warning("Drains and joins wait longer when many come at once.")),
     logRetentionDays: retention("The functions' logs"),
     environment: warning("These variables override Drover's own, and are not checked."),
@@ -131,5 +151,13 @@ export const RULES: Rules = {
 export function anotherDeployment(others: readonly string[]): Effect {
   return warning(
     `This is a new, empty deployment beside ${listed(others)}, which keeps running and costing money. Two deployments can't share the domain of an ingress.`,
+  );
+}
+
+/** @returns undefined if the qualifier stays. */
+export function judgeQualifier(deployed: string, wanted: string): Effect | undefined {
+  if (deployed === wanted) return undefined;
+  return refused(
+    `The qualifier locates the deployment's lease and its record, so two deployments could run at once. Keep ${deployed}, or deploy this file under another name.`,
   );
 }

@@ -1,6 +1,6 @@
 import { isDeepStrictEqual } from "node:util";
 import { listed } from "../../../core/contracts/util/text.ts";
-import { confirm, type Effect, type Rule, type Rules, safe } from "../change.ts";
+import { confirm, type Effect, type Rule, type Rules, safe, warning } from "../change.ts";
 
 export const APPLIES_AT_ONCE = safe(
   "Drover's functions use the new value at once, and no roll is needed.",
@@ -84,3 +84,11 @@ export function retention(what: string): Rule {
   return ({ from, to }) =>
     Number(to) < Number(from) ? confirm(`${what} older than ${to} days are deleted.`) : IN_PLACE;
 }
+
+/** For the load balancer and for pools. */
+export const ZONAL_SHIFT: Rule = ({ from = false, to = false }) => {
+  if (from === to) return undefined;
+  return to
+    ? safe("Nothing moves until you start a zonal shift.")
+    : warning("It can no longer be shifted away from a zone.");
+};

@@ -23,6 +23,7 @@ import {
   ifSetTo,
   retention,
   under,
+  ZONAL_SHIFT,
 } from "./kinds.ts";
 import { DRAINING } from "./policies.ts";
 
@@ -83,6 +84,7 @@ export const PLATFORM: Rules = {
     "platform.ingress.certificateArn platform.ingress.waf platform.ingress.allowFrom platform.ingress.publicSubnetIds",
     warning("It applies at once, and can lock clients out."),
   ),
+  "platform.ingress.zonalShift": ZONAL_SHIFT,
   "platform.ingress.retry": ifSetTo(
     true,
     warning(

@@ -17,7 +17,16 @@ import {
 import { lostVolumesWarning, poolNamed, replacementsOf, sizeOf } from "../pools.ts";
 import { judgeLowerMaximum, judgeScaleIn } from "../sizes.ts";
 import { judgeMoreShrinking } from "./automation.ts";
-import { AFTER_ROLL, APPLIES_AT_ONCE, dropped, each, ifDropped, together, under } from "./kinds.ts";
+import {
+  AFTER_ROLL,
+  APPLIES_AT_ONCE,
+  dropped,
+  each,
+  ifDropped,
+  together,
+  under,
+  ZONAL_SHIFT,
+} from "./kinds.ts";
 import {
   architectureChangeWarning,
   imageArchitectureWarning,
@@ -31,6 +40,7 @@ const NO_TERMINATION = safe("Auto Scaling terminates no instance for this change
 const SMALLER =
   " New machines can be smaller, or lack hardware that the old ones have, so a job may fit on none.";
 const ROOT_ACCESS = " Whoever may submit a job to this pool gets root access to its machines.";
+const SHARED_POLICIES = " Whoever may submit a job to this pool can use its IAM policies.";
 const OFFERS_LESS = warning("Jobs that depend on the old value can't be placed on new machines.");
 
 const addedOrRemoved: Rule = (edit) => {
@@ -66,6 +76,15 @@ function judgeAddedPool(pool: Pool, edit: Edit): Effect {
         : ` It lacks a node class, datacenter, meta value, host network, volume or Docker option of ${peer.name}, which jobs may need.`,
     ),
     pool.docker.privileged || pool.docker.hostPaths ? ROOT_ACCESS : "",
+    pool.policyArns?.length ? SHARED_POLICIES : "",
+    pool.setup || pool.image
+      ? " Whoever writes its setup script or its image's parameter gets root access to its machines."
+      : "",
+    ...peers.map(
+      (peer) =>
+        dropped(additionsOf(peer), additionsOf(pool)) &&
+        ` It lacks the setup script, image, IAM policies or security groups of ${peer.name}, whose jobs can run on it.`,
+    ),
     keptVolumesOf(pool).length > 0 &&
     replacementsOf(pool, after).some((each) => keptVolumesOf(each).length === 0)
       ? " It shares its node pool, so other jobs can take the capacity that the job on its kept volume needs: leave out `nodePool`."
@@ -81,6 +100,10 @@ function judgeAddedPool(pool: Pool, edit: Edit): Effect {
   const shared = sharedNameRisk(pool, pool.volumes, edit);
   if (shared) return confirm(`Its Auto Scaling group is created.${shared}${text}`);
   return (text ? warning : safe)(`Its Auto Scaling group is created.${text}`);
+}
+
+function additionsOf({ setup, image, policyArns = [], securityGroupIds = [] }: Pool): string[] {
+  return [setup ? "setup" : [], image ? "image" : [], policyArns, securityGroupIds].flat();
 }
 
 /** Whether `pool` has every node class, datacenter, meta value, network, volume and Docker option that jobs can use in `old`. */
@@ -173,6 +196,17 @@ export const POOLS: Rules = {
     spotPercent,
     scaling: together("metric targetPercent", scaling),
     warmPool: safe("Only the warm pool's stopped instances are added or removed."),
+    zonalShift: ZONAL_SHIFT,
+    policyArns: ifDropped(
+      (arns) => warning(`Running machines lose the permissions of ${arns} at once.`),
+      warning(SHARED_POLICIES.trim()),
+    ),
+    securityGroupIds: ifDropped(
+      (ids) => warning(`New machines lose the connections that ${ids} allows.`),
+      warning(
+        "New machines also accept what these security groups allow. Running machines need a roll.",
+      ),
+    ),
     instanceTypes: machines,
     attributes: together("architecture cpus memoryGigabytes", machines),
     volumes: together(

@@ -82,11 +82,18 @@ async function describeInstances(client: EC2Client, ids: readonly InstanceId[]) 
 export async function readImageDates(
   ec2: EC2Client,
   ids: ReadonlySet<string>,
+  owners?: readonly string[],
 ): Promise<Map<string, Date>> {
   if (ids.size === 0) return new Map();
   const Filters = [{ Name: "image-id", Values: [...ids].slice(0, MAX_FILTER_VALUES) }];
   const { Images = [] } = await sdkCall(SYSTEM, "ec2:DescribeImages", () =>
-    ec2.send(new DescribeImagesCommand({ Filters, IncludeDeprecated: true })),
+    ec2.send(
+      new DescribeImagesCommand({
+        Filters,
+        IncludeDeprecated: true,
+        ...(owners && { Owners: [...owners] }),
+      }),
+    ),
   );
   const available = Images.filter(({ State }) => State === "available");
   return new Map(

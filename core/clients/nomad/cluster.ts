@@ -11,7 +11,7 @@ import type { Host } from "../../cluster/ports/hosts.ts";
 import type { Job, Workloads } from "../../cluster/ports/workloads.ts";
 import type { NomadNodeId } from "../../contracts/ids.ts";
 import { isProbeJob } from "../../contracts/probe.ts";
-import { PortError } from "../../engine/ports/index.ts";
+import { PartlyRead } from "../../engine/ports/deadline.ts";
 import { IndexedCache, inBatches, RECENT_SECONDS } from "../cache.ts";
 import type { ApiHttp } from "../http/api.ts";
 import { jobPath } from "./allocations.ts";
@@ -70,10 +70,7 @@ export function createClusterReader(
   async function readNodes(stubs: readonly Stub[], filter?: string): Promise<ClusterNode[]> {
     const changed = stubs.filter(({ id, modifyIndex }) => !hosts.get(id, modifyIndex));
     const unread = await readEach(changed, readHost, lateAfter(seconds, now));
-    if (unread > 0) {
-      const text = `Drover has read ${stubs.length - unread} of ${stubs.length} nodes so far`;
-      throw new PortError("nomad", "unavailable", text);
-    }
+    if (unread > 0) throw new PartlyRead("nomad", stubs.length - unread, stubs.length, "nodes");
     const query = { namespace: "*", resources: "true", task_states: "false" };
     const listed = filter
       ? await listAll(http, "/v1/allocations", { ...query, filter }, Running)

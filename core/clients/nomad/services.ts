@@ -16,7 +16,7 @@ import { replicaState } from "../../cluster/replicas.ts";
 import { isLive, jobKey } from "../../cluster/services.ts";
 import type { Group } from "../../contracts/config/groups.ts";
 import type { ServiceList } from "../../contracts/stored/services.ts";
-import { PortError } from "../../engine/ports/index.ts";
+import { PartlyRead } from "../../engine/ports/deadline.ts";
 import { overviewOf } from "../../services/list.ts";
 import { type CheckSampler, createCheckSampler } from "../../services/sampling.ts";
 import type { ApiHttp } from "../http/api.ts";
@@ -91,11 +91,7 @@ export function createServiceLister(
       const job = jobOf(each);
       if (job !== "unread") return job === "stopped" ? [] : groupsOf(each, job, byId);
       const read = seen.filter((ref) => jobOf(ref) !== "unread").length;
-      throw new PortError(
-        "nomad",
-        "unavailable",
-        `Drover has read ${read} of ${seen.length} jobs so far`,
-      );
+      throw new PartlyRead("nomad", read, seen.length, "jobs");
     });
     const nodes = listed.map((node) => ({ ...node, allocations: placed.get(node.id) ?? [] }));
     await Promise.all([

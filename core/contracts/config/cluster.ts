@@ -8,8 +8,10 @@ import { Logins } from "./logins.ts";
 import {
   type Architecture,
   checkKeptNames,
+  checkOneImage,
   Datacenter,
   Gigabytes,
+  Image,
   ImageId,
   InstanceType,
   nodePoolOf,
@@ -61,6 +63,7 @@ const Servers = z.strictObject({
   instanceType: InstanceType.default("t4g.medium").describe("Their instance type."),
   volumeGigabytes: Gigabytes.default(40).describe("The size of their disk."),
   imageId: ImageId,
+  image: Image,
   setup: Setup,
   patching: Group.shape.patching,
 });
@@ -106,7 +109,9 @@ export const Cluster = z.strictObject({
   nomadDatacenter: Datacenter.optional().describe(
     "The [datacenter](../getting-started/bring-your-jobs.md#datacenters) that jobs name in `datacenters`. Without it, the Region. Consul's is always the Region.",
   ),
-  servers: Servers.prefault({}).describe("The servers of Nomad, Consul and Vault."),
+  servers: Servers.superRefine(checkOneImage)
+    .prefault({})
+    .describe("The servers of Nomad, Consul and Vault."),
   backup: Backup.prefault({}).describe(
     "The [snapshots](../tasks/backup.md) of the servers' data, and the vault of the kept volumes.",
   ),
@@ -154,7 +159,9 @@ export type ClusterConfig = z.infer<typeof Cluster>;
 /** Whether a group launches a built AMI that can expire, and has no patching to give it a newer AMI. */
 export function couldLoseImage({ images, servers, pools }: ClusterConfig): boolean {
   if (!images?.use || !images.keepDays) return false;
-  return [servers, ...pools].some(({ patching, imageId }) => !patching && !imageId);
+  return [servers, ...pools].some(
+    ({ patching, imageId, image }) => !patching && !imageId && !image,
+  );
 }
 
 /** The private zone of a cluster in Route 53. */

@@ -117,3 +117,15 @@ export function withAliases<
   const schema: z.ZodType = z.preprocess(rename, section.extend(Object.fromEntries(declared)));
   return schema as z.ZodType<z.output<Section>, Aliased<z.input<Section>, Aliases>>;
 }
+
+export const AccountId = z
+  .string()
+  .regex(/^\d{12}$/, "must be a 12-digit AWS account id, in quotes");
+
+/** A managed policy of IAM. */
+export const PolicyArn = z
+  .string()
+  .regex(
+    /^arn:aws[a-z-]*:iam::(\d{12}|aws):policy\/[!-~]+$/,
+    "must be the ARN of a managed policy: arn:aws:iam::ACCOUNT:policy/NAME",
+  );

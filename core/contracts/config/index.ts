@@ -2,8 +2,9 @@ import * as z from "zod";
 import { FUNCTION_NAMES, FUNCTIONS, type FunctionName } from "../functions.ts";
 import { clusterSecrets } from "../stored/first-start.ts";
 import { describeIssues } from "../util/issues.ts";
+import { ACCOUNT_FIELDS } from "./account.ts";
 import { Cluster, couldLoseImage, expandCluster } from "./cluster.ts";
-import { Arn, LogDays, Text, TopicArn } from "./fields.ts";
+import { AccountId, Arn, LogDays, Text, TopicArn } from "./fields.ts";
 import { checkGroups, Group } from "./groups.ts";
 import { checkHostVolumes } from "./host-volumes.ts";
 import { checkIngressAndMetrics } from "./ingress-and-metrics.ts";
@@ -16,6 +17,7 @@ import { checkSites, checkStorage, siteGroup } from "./platform-parts.ts";
 import { Rotate } from "./rotation.ts";
 import { Runbooks } from "./runbooks.ts";
 import { ConsulConfig, NomadConfig, VaultConfig } from "./servers.ts";
+import { MEGABYTES } from "./size.ts";
 
 export { BudgetPolicy, DrainPolicy, EventsPolicy, HealPolicy, JoinPolicy } from "./groups.ts";
 
@@ -108,10 +110,7 @@ const Fields = z.strictObject({
     .describe(
       "What Drover may do until an operator sets [the mode](../getting-started/deploy.md#the-mode).",
     ),
-  account: z
-    .string()
-    .regex(/^\d{12}$/, "must be a 12-digit AWS account id, in quotes")
-    .describe("The AWS account, in quotes. Events of other accounts are ignored."),
+  account: AccountId.describe("The AWS account, in quotes. Events of other accounts are ignored."),
   region: z
     .string()
     .regex(/^[a-z]{2}(-[a-z]+)+-\d$/, "must be an AWS region such as eu-central-1")
@@ -119,6 +118,7 @@ const Fields = z.strictObject({
   tags: Tags.optional().describe(
     "[Tags](../getting-started/cluster.md#tags) for the resources of the stacks, and for instances and volumes: `{team: platform}`.",
   ),
+  ...ACCOUNT_FIELDS,
   cluster: Cluster.optional().describe("A cluster that Drover creates."),
   vpc: z
     .strictObject({
@@ -210,9 +210,11 @@ const Fields = z.strictObject({
         .number()
         .int()
         .min(128)
-        .max(3_008)
-        .default(512)
-        .describe("The memory of a function."),
+        .max(MEGABYTES.max)
+        .optional()
+        .describe(
+          "The memory of every function. Without it, 512, or [more in a large cluster](benchmarks.md#supported-size).",
+        ),
       maxConcurrency: z
         .number()
         .int()
@@ -247,7 +249,7 @@ export const Config = Fields.superRefine(checkConnections)
   .refine(({ cluster }) => !cluster || !couldLoseImage(cluster), {
     path: ["cluster", "images", "keepDays"],
     error:
-      "needs patching for the servers and for every pool without imageId: otherwise a group could be left with a deleted image, and launch nothing",
+      "needs patching for the servers and for every pool without imageId or image: otherwise a group could be left with a deleted image, and launch nothing",
   })
   .refine(({ alarms }) => !("topicArn" in alarms) || alarms.topicArn !== alarms.urgentTopicArn, {
     path: ["alarms", "urgentTopicArn"],

@@ -29,6 +29,12 @@ export const Ingress = z
       .describe(
         "`true`: Traefik [tries another replica](../tasks/outages.md#routes) when a connection fails. If a router uses `buffering` or `forwardBody`, read that section before enabling this.",
       ),
+    zonalShift: z
+      .boolean()
+      .optional()
+      .describe(
+        "`true`: the load balancer accepts a [zonal shift](../tasks/leave-a-zone.md#start-a-zonal-shift).",
+      ),
     waf: z.boolean().default(false).describe("Filters requests with AWS's managed WAF rules."),
     internal: z
       .boolean()

@@ -1,6 +1,9 @@
 import * as z from "zod";
 import type { Config } from "./index.ts";
 
+/** Stands in for the account of a stack that names none. */
+export const UNKNOWN_ACCOUNT = "000000000000";
+
 /** Settings that pass the schema but are certainly mistakes, as lines of `field: problem`. */
 export function mistakesIn(config: Config): string[] {
   const { region, vpc } = config;
@@ -10,7 +13,32 @@ export function mistakesIn(config: Config): string[] {
   return [
     ...elsewhere.map((zone) => `vpc.availabilityZones: ${zone} is not in ${region}`),
     ...tokensAsNames(config, isVaultTokenOrJwt),
+    ...foreignPolicies(config),
+    ...shiftsInOneZone(config),
   ];
+}
+
+function foreignPolicies({ account, permissionsBoundary, cluster }: Config): string[] {
+  const named = [
+    ["permissionsBoundary", permissionsBoundary],
+    ...(cluster?.pools ?? []).flatMap(({ policyArns = [] }, index) =>
+      policyArns.map((arn) => [`cluster.pools.${index}.policyArns`, arn]),
+    ),
+  ];
+  return named.flatMap(([field, arn]) => {
+    const owner = arn?.split(":")[4] ?? account;
+    if (account === UNKNOWN_ACCOUNT || [account, "aws"].includes(owner)) return [];
+    return `${field}: ${arn} is in another account, and a role can only have the policies of its own, ${account}`;
+  });
+}
+
+function shiftsInOneZone({ cluster, vpc }: Config): string[] {
+  const zones = cluster?.network?.zones ?? vpc?.availabilityZones ?? [];
+  return (cluster?.pools ?? []).flatMap(({ zonalShift, zone }, index) =>
+    zonalShift && (zone || zones.length < 2)
+      ? `cluster.pools.${index}.zonalShift: needs a pool in several zones`
+      : [],
+  );
 }
 
 /** The maps whose keys the user chooses. */

@@ -13,6 +13,8 @@ export interface PatchedGroup extends PatchingPolicy {
    * cluster, or the AMI is pinned.
    */
   readonly parameter?: string | undefined;
+  /** For the owner's own parameter: the accounts that may own the AMI. */
+  readonly owners?: readonly string[];
   readonly hasWarmPool?: boolean;
   /**
    * For a pool with a kept volume: the pools that try a new AMI first, because this pool's jobs would be down while a bad AMI
@@ -51,21 +53,28 @@ export function patchedGroups(config: Pick<Config, "name"> & Partial<Config>): P
   );
   return all
     .toSorted((a, b) => Number(a.hasKeptVolume) - Number(b.hasKeptVolume))
-    .flatMap(({ patching, name, parameter, warmPool, hasKeptVolume }) => {
+    .flatMap(({ patching, name, parameter, image, warmPool, hasKeptVolume }) => {
       if (!patching) return [];
       const testers = possibleTesters.flatMap((each) =>
         hasKeptVolume && each.parameter === parameter ? each.name : [],
       );
-      const group = { ...patching, name, parameter, hasWarmPool: warmPool > 0 };
+      const group = {
+        ...patching,
+        name,
+        parameter,
+        hasWarmPool: warmPool > 0,
+        ...(image && { owners: image.owners }),
+      };
       return testers.length > 0 ? { ...group, testers } : group;
     });
 }
 
-/** The parameter with the newest AMI for these machines: the cluster's own built image, or Amazon Linux. */
+/** The parameter with the newest AMI for these machines: the owner's image, the cluster's built image, or Amazon Linux. */
 export function newestImageParameter(
   { name, cluster }: Pick<ClusterDeployment, "name" | "cluster">,
-  machines: Pick<Pool, "attributes" | "instanceTypes">,
+  machines: Pick<Pool, "attributes" | "instanceTypes" | "image">,
 ): string {
+  if (machines.image) return machines.image.parameter;
   const architecture = architectureOf(machines);
   if (cluster.images?.use) return imageParameter(name, architecture);
   const amazonLinux = `al2023-ami-kernel-default-${architecture === "arm64" ? "arm64" : "x86_64"}`;

@@ -1,5 +1,5 @@
 import * as z from "zod";
-import { seconds, withAliases } from "./fields.ts";
+import { AccountId, ParameterPath, PolicyArn, seconds, withAliases } from "./fields.ts";
 import { Group, JoinPolicy } from "./groups.ts";
 import { DEFAULT_SETUP_SECONDS, Setup } from "./setup.ts";
 import { keptVolumesOf, Volumes, volumesAtRisk } from "./volumes.ts";
@@ -15,6 +15,28 @@ export const ImageId = z
   .describe(
     "Pins the AMI, which has to be based on Amazon Linux 2023. Without it, each deployment takes [the newest](../getting-started/cluster.md#machine-images).",
   );
+
+export const Image = z
+  .strictObject({
+    parameter: ParameterPath.describe(
+      "The parameter with the id of the newest AMI, in this account and Region.",
+    ),
+    owners: z.array(AccountId).min(1).max(10).describe("The accounts that may own the AMI."),
+  })
+  .optional()
+  .describe(
+    "Instead of `imageId`: [your own image](../tasks/company-account.md#your-own-image), which patching follows.",
+  );
+
+export function checkOneImage(
+  { image, imageId }: { readonly image?: unknown; readonly imageId?: unknown },
+  context: z.RefinementCtx,
+): void {
+  const message = "can't be combined with `imageId`, which pins one AMI: leave one of them out";
+  if (image && imageId) context.addIssue({ code: "custom", path: ["image"], message });
+}
+
+const isDistinct = (list: readonly string[]): boolean => new Set(list).size === list.length;
 
 export const Datacenter = z
   .string()
@@ -116,7 +138,35 @@ const Fields = z.strictObject({
     "Instead of `instanceTypes`: any current type with these attributes, except burstable and accelerated ones.",
   ),
   imageId: ImageId,
+  image: Image,
   setup: Setup,
+  policyArns: z
+    .array(PolicyArn)
+    .max(7, "can have at most 7: by default a role has 10 managed policies, and Drover needs 3")
+    .refine(isDistinct, "names a policy twice")
+    .optional()
+    .describe(
+      "[More IAM policies](../tasks/company-account.md#policies-and-security-groups) for the instances' role, at most 7.",
+    ),
+  securityGroupIds: z
+    .array(
+      z
+        .string()
+        .regex(
+          /^sg-[0-9a-f]+$/,
+          "must be the id of a security group, such as sg-0a1b2c3d4e5f60718",
+        ),
+    )
+    .max(4, "can have at most 4: by default an instance has 5 security groups, and Drover needs 1")
+    .refine(isDistinct, "names a security group twice")
+    .optional()
+    .describe("More security groups for the instances, at most 4."),
+  zonalShift: z
+    .boolean()
+    .optional()
+    .describe(
+      "`true`: the group accepts a [zonal shift](../tasks/leave-a-zone.md#start-a-zonal-shift).",
+    ),
   minSize: z.number().int().min(0).max(10_000).describe("The fewest instances."),
   maxSize: z.number().int().min(1).max(10_000).describe("The most instances."),
   scaling: Scaling.optional().describe(
@@ -203,6 +253,7 @@ export const Pool = withAliases(Fields, ALIASES, withKeptDefaults).superRefine((
   if (pool.warmPool > 0 && (pool.spotPercent > 0 || pool.instanceTypes?.length !== 1)) {
     refuse("warmPool", "needs a single instance type, and no Spot instances");
   }
+  checkOneImage(pool, context);
   const setupSeconds = pool.setup && (pool.setup.timeoutSeconds ?? DEFAULT_SETUP_SECONDS);
   if (setupSeconds && setupSeconds >= pool.join.timeoutSeconds) {
     refuse(

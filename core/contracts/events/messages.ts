@@ -39,7 +39,7 @@ export type Message =
   | { readonly kind: "rotation"; readonly message: RotationMessage }
   | { readonly kind: "run"; readonly message: RunMessage }
   | { readonly kind: "notification"; readonly message: NotificationMessage }
-  | { readonly kind: "capacity-check" }
+  | { readonly kind: "capacity-check"; readonly listUntil?: Date }
   | { readonly kind: "snapshots"; readonly message: SnapshotsMessage }
   /** Auto Scaling sends this message when a hook is created. It needs no action. */
   | { readonly kind: "test-notification" };
@@ -70,8 +70,8 @@ export function parseMessage(text: string, format?: string): Message {
     if ("rotation" in body) return { kind: "rotation", message: parse(RotationMessage, body) };
     if ("snapshots" in body) return { kind: "snapshots", message: parse(SnapshotsMessage, body) };
     if ("check" in body) {
-      parse(CapacityCheck, body);
-      return { kind: "capacity-check" };
+      const { listUntil } = parse(CapacityCheck, body);
+      return { kind: "capacity-check", ...(listUntil && { listUntil }) };
     }
     if ("Event" in body) {
       parse(TestNotification, body);
@@ -231,7 +231,11 @@ export const RunMessage = z.object({ run: RunId, tickId: TickId });
 export type RunMessage = z.output<typeof RunMessage>;
 
 /** Triggers a check for unplaced jobs. scale-pools sends it to its own queue. */
-const CapacityCheck = z.object({ check: z.literal("capacity") });
+const CapacityCheck = z.object({
+  check: z.literal("capacity"),
+  /** Continues the list of services instead, and may send itself again until this time. */
+  listUntil: Instant.optional(),
+});
 export type CapacityCheck = z.output<typeof CapacityCheck>;
 
 /** Requests snapshots. join-server sends it to snapshot-servers, which sends it to itself to retry after a failure. */

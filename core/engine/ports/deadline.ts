@@ -22,6 +22,13 @@ export class OutOfTime extends PortError {
   }
 }
 
+/** A bulk read has used up its time. What it has read is cached, so another attempt gets further. */
+export class PartlyRead extends PortError {
+  constructor(system: string, read: number, all: number, what: string) {
+    super(system, "unavailable", `Drover has read ${read} of ${all} ${what} so far`);
+  }
+}
+
 /** Seconds until the caller's deadline; infinity if there is none. */
 export function secondsLeft(): number {
   return current().secondsLeft();

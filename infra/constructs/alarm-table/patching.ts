@@ -19,7 +19,8 @@ export const PATCHING_ALARMS = {
     severity: "routine",
     ...OF_PATCHING,
     metric: METRICS.imageRejected,
-    means: "A machine from the newest image did not come up, so Drover does not use that image.",
+    means:
+      "Drover does not use the newest image: a machine from it did not come up, or it is not available from image.owners.",
   },
   "image-too-old": {
     severity: "routine",

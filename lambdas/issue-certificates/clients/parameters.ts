@@ -1,4 +1,5 @@
 import {
+  GetParametersCommand,
   paginateGetParameterHistory,
   paginateGetParametersByPath,
   type SSMClient,
@@ -11,6 +12,8 @@ import {
 } from "../../../core/clients/aws/parameter-store.ts";
 import { sdkCall } from "../../../core/clients/aws/sdk.ts";
 import { tryParseJson } from "../../../core/clients/aws/secrets-manager.ts";
+import { type BatchScheduler, inBatches } from "../../../core/clients/cache.ts";
+import { asPortError } from "../../../core/cluster/failed-calls.ts";
 import { introductionsPath } from "../../../core/contracts/config/cluster.ts";
 import type { Config } from "../../../core/contracts/config/index.ts";
 import { InstanceId } from "../../../core/contracts/ids.ts";
@@ -22,10 +25,13 @@ import {
 import { INSTANCE_TAG_KEY, instanceArn } from "../../../core/contracts/stored/introduction.ts";
 import type { CertificateParameters, Request } from "../flow.ts";
 
+const MAX_NAMES_PER_CALL = 10;
+
 /** Requests and certificates in Parameter Store. Neither holds a secret. */
 export function createCertificateParameters(
   client: SSMClient,
   config: Config,
+  batchScheduler: BatchScheduler,
 ): CertificateParameters {
   const { requests, issued } = certificatePaths(introductionsPath(config.name));
 
@@ -35,6 +41,20 @@ export function createCertificateParameters(
     if (!id || text === undefined) return undefined;
     return { ...CertificateRequest.safeParse(tryParseJson(text)).data, id };
   }
+
+  async function readAll(names: readonly string[]): Promise<(string | undefined | Error)[]> {
+    try {
+      const { Parameters = [] } = await sdkCall("ssm", "ssm:GetParameters", () =>
+        client.send(new GetParametersCommand({ Names: [...new Set(names)] })),
+      );
+      return names.map((name) => Parameters.find(({ Name }) => Name === name)?.Value);
+    } catch (error) {
+      // One denied name fails the whole call.
+      if (asPortError(error).kind !== "denied") throw error;
+      return Promise.all(names.map((name) => findParameter(client, name).catch(asPortError)));
+    }
+  }
+  const read = inBatches(MAX_NAMES_PER_CALL, readAll, batchScheduler);
 
   return {
     requests: () =>
@@ -60,7 +80,7 @@ export function createCertificateParameters(
           .sort((a, b) => (b.Version ?? 0) - (a.Version ?? 0))[0]?.LastModifiedUser;
       }),
     async certificate(id) {
-      const text = (await findParameter(client, `${issued}/${id}`)) ?? "";
+      const text = (await read(`${issued}/${id}`)) ?? "";
       const { data } = IssuedCertificate.safeParse(tryParseJson(text));
       return data && parseCertificate(data.certificate);
     },

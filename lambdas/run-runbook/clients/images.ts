@@ -25,13 +25,13 @@ export function createImages(
   ssm: SSMClient,
 ): Images {
   return {
-    async fleet({ name, parameter }) {
+    async fleet({ name, parameter, owners }) {
       const [group] = await listGroups(autoScaling, [name]);
       if (!group) return undefined;
       const [instances, launched, newest] = await Promise.all([
         listInstances(ec2, name),
         parameter && readTemplateImage(ec2, group),
-        parameter && readParameter(ssm, parameter),
+        parameter && readParameter(ssm, parameter).then((id) => ifOwnedBy(owners, id, ec2)),
       ]);
       const machines = instances
         .map(({ InstanceId: id, ImageId = "", LaunchTime = new Date(), State }) => ({
@@ -75,6 +75,16 @@ export function createImages(
 
     terminate: (ids) => terminateInstances(ec2, ids),
   };
+}
+
+/** @returns undefined unless the image is available, and one of `owners` owns it. Without `owners`, any image passes. */
+async function ifOwnedBy(
+  owners: readonly string[] | undefined,
+  image: string | undefined,
+  ec2: EC2Client,
+): Promise<string | undefined> {
+  if (!owners || !image) return image;
+  return (await readImageDates(ec2, new Set([image]), owners)).has(image) ? image : undefined;
 }
 
 function templateOf(group: AutoScalingGroup | undefined) {

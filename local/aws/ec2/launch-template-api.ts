@@ -55,7 +55,7 @@ export function launchTemplateOperations({ ec2, autoScaling }: AwsModel): readon
       return { LaunchTemplateVersion: describe(template, number) };
     }),
     // An id asked for by name and not there is an error; by filter it is just not there.
-    operation(DescribeImagesCommand, ({ ImageIds = [], Filters, IncludeDeprecated }) => {
+    operation(DescribeImagesCommand, ({ ImageIds = [], Filters, IncludeDeprecated, Owners }) => {
       const unknown = ImageIds.find((id) => !ec2.images.has(id));
       if (unknown) {
         throw new AwsError("InvalidAMIID.NotFound", `The image id '[${unknown}]' does not exist`);
@@ -63,7 +63,8 @@ export function launchTemplateOperations({ ec2, autoScaling }: AwsModel): readon
       const listed = [...ec2.images].filter(([id, { isDeprecated }]) =>
         ImageIds.length > 0 ? ImageIds.includes(id) : IncludeDeprecated || !isDeprecated,
       );
-      const Images = applyFilters(listed, Filters, { "image-id": ([id]) => id }).map(
+      const owned = listed.filter(([, { owner = "amazon" }]) => Owners?.includes(owner) ?? true);
+      const Images = applyFilters(owned, Filters, { "image-id": ([id]) => id }).map(
         ([ImageId, { createdAt, state = "available" as const }]) => ({
           ImageId,
           CreationDate: createdAt.toISOString(),

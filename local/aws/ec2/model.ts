@@ -138,6 +138,8 @@ export class Ec2Model extends Instances {
 }
 
 interface Image {
+  /** @default "amazon" */
+  readonly owner?: string;
   readonly createdAt: Date;
   /** @default available */
   readonly state?: "pending" | "available";

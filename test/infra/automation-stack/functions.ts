@@ -52,7 +52,7 @@ describe.each(CORE_FUNCTIONS)("the function %s", (name) => {
       Runtime: "nodejs24.x",
       Architectures: ["arm64"],
       Timeout: TIMINGS.functionTimeoutSeconds,
-      MemorySize: config.functions.memoryMegabytes,
+      MemorySize: 512,
       // Lambda's loop detection would end a chain of ticks.
       RecursiveLoop: "Allow",
     });

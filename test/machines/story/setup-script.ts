@@ -2,7 +2,7 @@ import { cpSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished } from "vitest";
 import { assetFolder, userDataOf } from "../aws/assembly.ts";
-import { ASSEMBLY, MACHINE_LOGS } from "../settings.ts";
+import { ASSEMBLY, CONFIG_FILE, MACHINE_LOGS } from "../settings.ts";
 import {
   autoScaling,
   inService,
@@ -40,7 +40,7 @@ export function setupScript() {
       readFileSync(join(MACHINE_LOGS, `${failed}.${log}`), "utf8"),
     );
     expect([printed, history, ...logs].join()).not.toContain("tulip");
-    await untilPrinted(/setup script of test-default fails/, "status");
+    await untilPrinted(/setup script of test-default fails/, "status", "--config", CONFIG_FILE);
     await until(async () => {
       expect((await members()).map(({ InstanceId }) => InstanceId)).toEqual(before);
     });
@@ -65,7 +65,12 @@ export function setupScript() {
       ShouldDecrementDesiredCapacity: true,
     });
     await awaitReplacement(id);
-    await untilPrinted(/^(?!.*setup script of).*test-default/s, "status");
+    await untilPrinted(
+      /^(?!.*setup script of).*default: 2 of 2/s,
+      "status",
+      "--config",
+      CONFIG_FILE,
+    );
   });
 }
 
