@@ -14,6 +14,7 @@ const { positionals, values: flags } = parseArgs({
   allowPositionals: true,
   options: {
     nodes: { type: "string" },
+    function: { type: "string" },
     "nomad-ms": { type: "string" },
     binpack: { type: "boolean" },
     "fixed-size": { type: "boolean" },
@@ -36,6 +37,7 @@ const CASES: Record<string, () => Promise<Record<string, unknown>[]>> = {
   roll: async () => (await import("./roll.ts")).roll(flags),
   idle: async () => (await import("./roll.ts")).idle(flags),
   sweep: async () => (await import("./sweep.ts")).sweep(),
+  size: async () => (await import("./size.ts")).size(flags),
   servers: async () => (await import("./servers.ts")).deadServer(),
   services: async () => (await import("./services.ts")).services(),
   console: async () => (await import("./console.ts")).consoleLoad(),

@@ -15,8 +15,13 @@ function unread(count: number, value: unknown = "") {
   return Object.fromEntries(Array.from({ length: count }, (_, n) => [`AnotherField${n}`, value]));
 }
 
-const UNREAD = { event: unread(20), allocation: unread(14), job: unread(110), node: unread(50) };
-const ATTRIBUTES = Object.fromEntries(
+export const UNREAD = {
+  event: unread(20),
+  allocation: unread(14),
+  job: unread(110),
+  node: unread(50),
+};
+export const ATTRIBUTES = Object.fromEntries(
   Array.from({ length: 60 }, (_, n) => [`platform.attribute-${n}`, `some value ${n}`]),
 );
 const driver = { Detected: true, Healthy: true, ...unread(10) };

@@ -25,7 +25,7 @@ export class ServerData {
   readonly #surroundings: Surroundings;
   #foundings = 1;
 
-  constructor(world: SeasonCluster, surroundings: Surroundings) {
+  constructor(world: SeasonCluster, surroundings: Surroundings, onRequest = (): void => {}) {
     const { consul, nomad, vault, aws, config, servers } = world;
     this.#world = world;
     Object.assign(this.#models, { consul, nomad });
@@ -59,6 +59,7 @@ export class ServerData {
       transportTo: (product: Product, address) => {
         const transport = this.#models.transportTo(product, address);
         const send: typeof transport.send = async (request) => {
+          onRequest();
           if (!servers.rafts[product].leader)
             throw new TransportError(`${address}: connection refused`);
           return transport.send(request);

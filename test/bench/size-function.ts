@@ -1,0 +1,122 @@
+// One instance of a function for size.ts, in a process of its own. Its clock advances by its own processor time, stretched
+// as on Lambda, and by the latencies of `NetworkModel`. So neither the models' work nor a busy machine counts.
+import { AsyncResource } from "node:async_hooks";
+import { readFileSync } from "node:fs";
+import { setImmediate as turn } from "node:timers/promises";
+import { DEPLOYED } from "../../lambdas/runtime/compose.ts";
+import { contextOf } from "../../local/lambda.ts";
+import { NetworkModel } from "../../local/network.ts";
+import { composeHandler } from "../../local/stack/functions.ts";
+
+/** How long a server takes to make and send a large answer. */
+const MILLISECONDS_PER_MEGABYTE = 20;
+
+const { name, environment, processorShare } = JSON.parse(process.argv[2]);
+
+function processorMilliseconds(): number {
+  const { user, system } = process.cpuUsage();
+  return (user + system) / 1_000;
+}
+
+let skipped = 0;
+const now = (): number => skipped + processorMilliseconds() / processorShare;
+const clock = { now: () => new Date(now()) };
+const timers = new Set<{ at: number; action: () => void }>();
+performance.now = now;
+globalThis.clearTimeout = (timer) => timers.delete(timer);
+globalThis.setTimeout = (action, milliseconds = 0) => {
+  const timer = {
+    at: now() + milliseconds,
+    action: AsyncResource.bind(action),
+    unref: () => timer,
+  };
+  timers.add(timer);
+  return timer;
+};
+
+/** Calls that the models have not answered. No time is skipped meanwhile. */
+const open = new Set<Promise<unknown>>();
+function track<Value>(call: Promise<Value>): Promise<Value> {
+  open.add(call);
+  return call.finally(() => open.delete(call));
+}
+
+function tracked<Client>(client: Client): Client {
+  const send = client.send.bind(client);
+  return Object.assign(client, { send: (command) => track(send(command)) });
+}
+
+const answers = new Map<number, (answer: unknown) => void>();
+let sent = 0;
+const network = new NetworkModel(clock, environment.config);
+const surroundings = network.before({
+  ...DEPLOYED,
+  clock,
+  // Without the SDK's timeouts, which run in real time.
+  openClient: (Client) => tracked(new Client({})),
+  openTable: () => tracked(DEPLOYED.openTable()),
+  probe: () => Promise.reject(new Error("the benchmark's cluster has no site to probe")),
+  transportTo: (server, address) => ({
+    address,
+    close() {},
+    send({ method, path, headers, body }) {
+      process.send({ id: ++sent, server, address, request: { method, path, headers, body } });
+      return track(new Promise((resolve) => answers.set(sent, resolve)));
+    },
+  }),
+});
+const handler = composeHandler(name, () => environment, surroundings);
+
+async function invoke(event, at: number) {
+  skipped += at - now();
+  const before = processorMilliseconds();
+  const calls: Record<string, number> = {};
+  let continuation: string | undefined;
+  network.onCall = ({ system, what, input, answer }) => {
+    if (input?.MessageBody?.includes("listUntil")) continuation = input.MessageBody;
+    const route = `${system} ${what.split("?")[0].replace(/[^/]*-[^/]*\d[^/]*/, ":id")}`;
+    calls[route] = (calls[route] ?? 0) + 1;
+    const milliseconds = (answer?.body.length / 1e6) * MILLISECONDS_PER_MEGABYTE;
+    return milliseconds >= 1 && new Promise((wake) => setTimeout(wake, milliseconds));
+  };
+  let hasFailed: boolean | undefined;
+  handler(event, contextOf(name, clock))
+    .then(
+      ({ batchItemFailures }) => batchItemFailures.length > 0,
+      () => true,
+    )
+    .then((result) => {
+      hasFailed = result;
+    });
+  for (await turn(); hasFailed === undefined; await turn()) {
+    if (open.size > 0) await Promise.allSettled(open);
+    else runNextTimers();
+  }
+  return {
+    calls,
+    hasFailed,
+    continuation,
+    seconds: (now() - at) / 1_000,
+    cpuSeconds: (processorMilliseconds() - before) / 1_000,
+    megabytes: peakMegabytes(),
+  };
+}
+
+/** On Linux, `maxRSS` begins at the size of the parent process. */
+function peakMegabytes(): number {
+  const status = process.platform === "linux" ? readFileSync("/proc/self/status", "utf8") : "";
+  return Number(/VmHWM:\s*(\d+)/.exec(status)?.[1] ?? process.resourceUsage().maxRSS) / 1_024;
+}
+
+function runNextTimers(): void {
+  const inOrder = [...timers].sort((a, b) => a.at - b.at);
+  skipped += Math.max(0, inOrder[0].at - now());
+  const until = now() + 1;
+  for (const timer of inOrder) if (timer.at <= until && timers.delete(timer)) timer.action();
+}
+
+process.on("message", async ({ id, answer, event, at }) => {
+  if (event) process.send({ result: await invoke(event, at) });
+  answers.get(id)?.(answer);
+  answers.delete(id);
+});
