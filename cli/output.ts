@@ -9,7 +9,23 @@ import { explain } from "../views/errors.ts";
  */
 export function print(text: string): void {
   showStatusLine();
-  console.log(plain(text));
+  if (captured) captured.push(plain(text));
+  else console.log(plain(text));
+}
+
+let captured: string[] | undefined;
+
+/** Runs a command, and returns its standard output instead of printing it. Its exit code is dropped. */
+export async function captureOutput(command: () => Promise<unknown>): Promise<string> {
+  const { exitCode } = process;
+  captured = [];
+  try {
+    await command();
+    return captured.join("\n");
+  } finally {
+    captured = undefined;
+    process.exitCode = exitCode;
+  }
 }
 
 /** As `print`, to standard error. */

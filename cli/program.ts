@@ -21,6 +21,7 @@ const COMMANDS: Readonly<Record<string, Readonly<Record<string, Entry>>>> = {
     plan: ["show what drover deploy would change", async () => (await import("./commands/plan.ts")).planCommand()],
     deploy: ["create or update the deployment in AWS", async () => (await import("./commands/deploy.ts")).deployCommand()],
     verify: ["prove with a small service that the cluster works", async () => (await import("./commands/verify.ts")).verifyCommand()],
+    drill: ["cause a fault and check the healing, or write a report", async () => (await import("./commands/drill.ts")).drillCommand(version)],
     destroy: ["remove the deployment, and optionally its data", async () => (await import("./commands/destroy.ts")).destroyCommand()],
     package: ["write the stack as files, for Terraform", async () => (await import("./commands/package.ts")).packageCommand()],
     cdk: ["run the CDK's toolkit on Drover's stacks, such as diff", async () => (await import("./commands/cdk.ts")).cdkCommand()],
@@ -50,7 +51,7 @@ const COMMANDS: Readonly<Record<string, Readonly<Record<string, Entry>>>> = {
     doctor: ["check the deployment, and show how to repair it", async () => (await import("./commands/doctor.ts")).doctorCommand()],
     recover: ["recover a cluster from its surviving servers", async () => (await import("./commands/recover.ts")).recoverCommand()],
     restore: ["recover a cluster from its snapshots", async () => (await import("./commands/restore.ts")).restoreCommand()],
-    unlock: ["break the lease of a deploy, destroy or restore", async () => (await import("./commands/unlock.ts")).unlockCommand()],
+    unlock: ["break the lease of a deploy, destroy, restore or drill", async () => (await import("./commands/unlock.ts")).unlockCommand()],
     "put-event": ["replay an event, or announce a node", async () => (await import("./commands/put-event.ts")).putEventCommand()],
   },
   "Help:": {

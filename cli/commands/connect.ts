@@ -155,14 +155,19 @@ export CONSUL_HTTP_TOKEN=${read(secrets.consulManagementToken, "token")}
 export VAULT_TOKEN=${read(secrets.vaultKeys, "rootToken")}`;
 }
 
-/** The instance id of a healthy server. */
-export async function findServer(deployment: string, region: string): Promise<string | undefined> {
+/** The instance id of a healthy server, if possible another one than `avoid`. */
+export async function findServer(
+  deployment: string,
+  region: string,
+  avoid?: string,
+): Promise<string | undefined> {
   const client = new AutoScalingClient({ region });
   const [group] = await listGroups(client, [groupName(deployment, "servers")]);
-  return group?.Instances?.find(
+  const healthy = group?.Instances?.filter(
     ({ LifecycleState, HealthStatus }) =>
       lifecycleOf(LifecycleState).stage === "in-service" && HealthStatus === "Healthy",
-  )?.InstanceId;
+  );
+  return (healthy?.find(({ InstanceId }) => InstanceId !== avoid) ?? healthy?.[0])?.InstanceId;
 }
 
 /** Forwards one port in a Session Manager session. Ctrl-C ends all sessions, and each also times out after 20 idle minutes. */

@@ -3,10 +3,10 @@ import { breakLease, describeLease } from "../deploy/lease.ts";
 import { configOption, type DeploymentOptions, findConfigured } from "../deployment.ts";
 import { print } from "../output.ts";
 
-/** `drover unlock`: breaks the lease of a deploy, destroy or restore. */
+/** `drover unlock`: breaks the lease of a deploy, destroy, restore or drill. */
 export function unlockCommand(): Command {
   return new Command("unlock")
-    .description("break the lease of a deploy, destroy or restore")
+    .description("break the lease of a deploy, destroy, restore or drill")
     .argument(
       "<id>",
       "the lease's id, as shown by drover status or by the command that was refused",

@@ -1,16 +1,8 @@
-import { Command, InvalidArgumentError } from "commander";
+import { Command } from "commander";
 import type { Config } from "../../core/contracts/config/index.ts";
 import { runsGrafana } from "../../core/contracts/config/ingress-and-metrics.ts";
-import { nodePoolsOf } from "../../core/contracts/config/platform.ts";
-import { Duration } from "../../core/contracts/util/time.ts";
 import { UserError } from "../../views/errors.ts";
-import {
-  busOption,
-  configOption,
-  type DeploymentOptions,
-  findConfigured,
-  tableOption,
-} from "../deployment.ts";
+import { type DeploymentOptions, findConfigured } from "../deployment.ts";
 import {
   conclude,
   type Finding,
@@ -24,33 +16,21 @@ import { checkSubscriptions } from "../doctor/subscriptions.ts";
 import { ask } from "../input.ts";
 import { printError } from "../output.ts";
 import { checkPlacement, checksOf } from "../verify/checks.ts";
+import { choosePool, interruptibly, readUrl, withTestOptions } from "../verify/command.ts";
 import { checkConnection } from "../verify/connection.ts";
 import { checkReplacement } from "../verify/disrupt.ts";
 import { checkGrafana } from "../verify/grafana.ts";
 import { type Check, type Options, Verification } from "../verify/verification.ts";
 
-const SIGNALS = ["SIGINT", "SIGTERM", "SIGHUP"] as const;
-
 /** `drover verify`: proves with a small service that the cluster works. */
 export function verifyCommand(): Command {
-  return new Command("verify")
+  return withTestOptions(new Command("verify"))
     .description("run a small service on the cluster, check that it works, and remove it")
-    .addOption(configOption())
-    .addOption(tableOption())
-    .addOption(busOption())
-    .option(
-      "--node-pool <name>",
-      "the test service's node pool (default: default, or else the first pool)",
-    )
-    .option("--namespace <name>", "the test service's Nomad namespace", "default")
-    .option("--image <name>", "a BusyBox image", "public.ecr.aws/docker/library/busybox:1.37")
-    .option("--ingress <url>", "where to send requests (default: the service's own URL)", readUrl)
     .option(
       "--grafana <url>",
       "where Grafana is (default: its ingress, or through Session Manager)",
       readUrl,
     )
-    .option("--timeout <duration>", "how long each check may wait", readTimeout, "3m")
     .option("--disrupt", "also replace one client while the service gets requests")
     .option("--yes", "do not ask before --disrupt")
     .option("--json", "print JSON: a list of {about, state, text, fix}")
@@ -76,27 +56,21 @@ async function verify(given: Omit<Options, "config"> & DeploymentOptions): Promi
   const pool = choosePool(config, options);
   if (options.disrupt && !options.yes) await confirm(config, pool, options);
 
-  const interruption = new AbortController();
-  const interrupt = (): void => {
-    printError("interrupted: removing what drover verify has created");
-    interruption.abort(new UserError("interrupted"));
-  };
-  const run = new Verification(config, options, pool, interruption.signal);
   const findings: Finding[] = [];
   const report = (found: readonly Finding[]): void => {
     findings.push(...found);
     if (!options.json) found.forEach(printFinding);
   };
-  for (const signal of SIGNALS) process.on(signal, interrupt);
-  try {
-    await runChecks(run, report);
-    if (!run.signal.aborted) report(await checkAlarmSubscribers(config));
-  } finally {
-    report(await runCheck(["clean-up", () => run.cleanUp()]));
-    for (const signal of SIGNALS) process.off(signal, interrupt);
-  }
-  conclude(findings, options.json);
-  if (interruption.signal.aborted) process.exitCode = 130;
+  await interruptibly("verify", async (signal) => {
+    const run = new Verification(config, options, pool, signal);
+    try {
+      await runChecks(run, report);
+      if (!signal.aborted) report(await checkAlarmSubscribers(config));
+    } finally {
+      report(await runCheck(["clean-up", () => run.cleanUp()]));
+    }
+    conclude(findings, options.json);
+  });
 }
 
 /**
@@ -153,25 +127,8 @@ function warnOfUnchecked(found: readonly Finding[], subject: (about: string) => 
   return found.filter(({ state }) => state !== unknown);
 }
 
-function choosePool(config: Config, { nodePool }: Options): string {
-  const pools = nodePoolsOf(config);
-  const pool = nodePool ?? (pools.includes("default") ? "default" : pools[0]);
-  if (pool && pools.includes(pool)) return pool;
-  throw new UserError(`there is no node pool ${pool}: choose from ${pools.join(", ")}`);
-}
-
 async function confirm({ name }: Config, pool: string, { json }: Options): Promise<void> {
   if (json) throw new UserError("pass --yes: with --json, --disrupt can't ask for a confirmation");
   const question = `This drains and terminates one client of pool ${pool} in ${name}. Go on? (yes or no)`;
   if (!/^y(es)?$/i.test(await ask(question, "--yes"))) throw new UserError("nothing was done");
-}
-
-function readUrl(text: string): string {
-  if (/^https?:\/\//.test(text) && URL.canParse(text)) return text;
-  throw new InvalidArgumentError("it must be a URL such as https://localhost:8443.");
-}
-
-function readTimeout(text: string): string {
-  if (Duration("1s", "15m").safeParse(text).success) return text;
-  throw new InvalidArgumentError("it must be a duration from 1s to 15m, such as 90s.");
 }

@@ -32,8 +32,8 @@ export function checksOf({ vault, consul, cluster, platform }: Config): Record<s
 }
 
 /** Starts the service, and waits until its replicas are healthy. */
-export async function checkPlacement(run: Verification): Promise<Result> {
-  await submit(run, serviceJob(run));
+export async function checkPlacement(run: Verification, job = serviceJob(run)): Promise<Result> {
+  await submit(run, job);
   return run.until(() => readPlacement(run));
 }
 
@@ -94,7 +94,8 @@ grep -q : /local/found || { echo "a template finds no service in Consul"; exit 1
   });
 }
 
-function checkName(run: Verification): Promise<Result> {
+/** Whether a container reaches the service by its name in Consul. */
+export function checkName(run: Verification): Promise<Result> {
   const script = `${CALL}
 timeout 5 nslookup -type=a "$SERVICE.service.consul." | grep -q ^Name: || { echo "$SERVICE.service.consul has no A record"; exit 1; }`;
   return probe(run, probeJob(run, "name", script), {
@@ -165,10 +166,11 @@ function withAddresses(service: string): object {
 }
 
 /** Runs a probe job until it passes. On a failure, its last output line or its task events are reported as the cause. */
-async function probe(
+export async function probe(
   run: Verification,
   job: Job,
   { success, fix }: { readonly success: string; readonly fix: string },
+  attempts: "many" | "one" = "many",
 ): Promise<Result> {
   await submit(run, job);
   const result = await run.until(async () => {
@@ -179,7 +181,8 @@ async function probe(
     const cause = lastLine
       ? `${oneLine(lastLine, 300)} (on ${allocation.NodeName})`
       : describe(allocation);
-    return { ...wrong(cause, fix), isFinal: allocation.ClientStatus === "failed" };
+    const hasAnswered = attempts === "one" && lastLine !== undefined;
+    return { ...wrong(cause, fix), isFinal: hasAnswered || allocation.ClientStatus === "failed" };
   });
   // Remove the probe now, since a batch job would hold up the drain of its node.
   await run.remove(`job ${job.ID}`);

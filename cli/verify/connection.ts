@@ -2,8 +2,14 @@ import { spawn } from "node:child_process";
 import { SecretsManagerClient } from "@aws-sdk/client-secrets-manager";
 import * as z from "zod";
 import { fetchText, jsonIn, tokenIn } from "../../core/clients/aws/secrets-manager.ts";
+import { CONSUL } from "../../core/clients/consul/api.ts";
 import { ApiHttp, openApi } from "../../core/clients/http/api.ts";
-import { readServer, type ServerConnection } from "../../core/clients/http/variables.ts";
+import {
+  readServer,
+  type ServerConnection,
+  type ServerKind,
+  VARIABLES,
+} from "../../core/clients/http/variables.ts";
 import { NOMAD } from "../../core/clients/nomad/index.ts";
 import { VAULT } from "../../core/clients/vault/session.ts";
 import { API_PORTS } from "../../core/contracts/config/cluster.ts";
@@ -20,21 +26,26 @@ import { ok, type Result, unsure, wrong } from "../doctor/finding.ts";
 import { listNodes } from "./nomad.ts";
 import type { Verification } from "./verification.ts";
 
-type Product = "nomad" | "vault";
+const APIS = { nomad: NOMAD, consul: CONSUL, vault: VAULT };
 
 /**
- * Connects to Nomad and Vault. An address from the environment gets only the token from the environment. The cluster's
+ * Connects to Nomad and `others`. An address from the environment gets only the token from the environment. The cluster's
  * management tokens are used only through a Session Manager tunnel to one of its servers.
  */
-export async function checkConnection(run: Verification): Promise<Result> {
+export async function checkConnection(
+  run: Verification,
+  others: readonly ServerKind[] = ["vault"],
+): Promise<Result> {
   const { config } = run;
   try {
     const nomad =
       readServer("nomad", process.env) ?? (config.cluster ? undefined : configuredNomad(config));
-    const vault = nomad && readServer("vault", process.env);
     if (nomad) open(run, "nomad", nomad);
-    if (vault) open(run, "vault", vault);
-    const where = nomad?.address ?? (await openThroughServer(run));
+    for (const product of others) {
+      const server = nomad && readServer(product, process.env);
+      if (server) open(run, product, server);
+    }
+    const where = nomad?.address ?? (await openThroughServer(run, others));
     const { length } = await listNodes(run);
     return ok(`Nomad answers at ${where}; eligible nodes in pool ${run.pool}: ${length}`);
   } catch (error) {
@@ -53,50 +64,64 @@ function configuredNomad({ nomad: { address, tls } }: Config): ServerConnection 
 
 function open(
   run: Verification,
-  product: Product,
+  product: ServerKind,
   { address, token, tls }: ServerConnection,
 ): void {
   const { namespace } = run.options;
   const { region } = run.config.nomad;
   const vaultNamespace = run.config.vault?.namespace;
-  const prefix = product.toUpperCase();
+  const datacenter = run.config.consul?.datacenter;
   const api = {
-    ...(product === "nomad" ? NOMAD : VAULT),
-    addressSetting: `${prefix}_ADDR`,
+    ...APIS[product],
+    addressSetting: VARIABLES[product].address,
     fixForDenied: () =>
-      `Set ${prefix}_TOKEN to a token with the rights it needs (drover docs verify what-it-needs)`,
+      `Set ${VARIABLES[product].token} to a token with the rights it needs (drover docs verify what-it-needs)`,
   };
-  const everywhere =
-    product === "nomad"
-      ? { query: { namespace, ...(region && { region }) } }
-      : { headers: { ...(vaultNamespace && { "X-Vault-Namespace": vaultNamespace }) } };
+  const inRegion = { ...(region && { region }) };
+  const everywhere = {
+    nomad: { query: { namespace, ...inRegion } },
+    consul: { query: { ...(datacenter && { dc: datacenter }) } },
+    vault: { headers: { ...(vaultNamespace && { "X-Vault-Namespace": vaultNamespace }) } },
+  }[product];
   const options = { address, tls, token: async () => token, requestTimeoutSeconds: 20 };
   const connection = openApi(api, options, everywhere);
   run.connections.push(connection);
   run.servers[product] = connection.http;
   if (product !== "nomad") return;
-  const inPlatformNamespace = { query: { ...everywhere.query, namespace: PLATFORM_NAMESPACE } };
+  const inPlatformNamespace = { query: { ...inRegion, namespace: PLATFORM_NAMESPACE } };
   run.servers.platform = new ApiHttp(api, connection.transport, options, inPlatformNamespace);
+  run.servers.anyNamespace = new ApiHttp(api, connection.transport, options, { query: inRegion });
 }
 
-/** Connects to Nomad and Vault through Session Manager tunnels to a server. @returns the instance id of that server. */
-async function openThroughServer(run: Verification): Promise<string> {
+/**
+ * Connects to Nomad and `others` through Session Manager tunnels to a server. A further call moves to another server, if there is one.
+ * @returns the instance id of that server.
+ */
+export async function openThroughServer(
+  run: Verification,
+  others: readonly ServerKind[],
+): Promise<string> {
   const { name, region } = run.config;
   // Another account can have a cluster of the same name.
   await checkAccount(run.config, run.options.config);
-  const server = await findServer(name, region);
+  const server = await findServer(name, region, run.tunnelServer);
   const ca = await readParameter(caParameter(name), region);
   if (!server || !ca) throw new UserError(`${name} has no server in service`);
   const client = new SecretsManagerClient({ region });
-  const { nomadManagementToken, vaultKeys } = clusterSecrets(name);
+  const secrets = clusterSecrets(name);
   const Keys = z.object({ rootToken: z.string() });
-  const tokens = {
-    nomad: tokenIn(await fetchText(client, nomadManagementToken), nomadManagementToken),
-    vault: jsonIn(Keys, await fetchText(client, vaultKeys), vaultKeys, "rootToken").rootToken,
-  };
-  for (const product of ["nomad", "vault"] as const) {
+  // Set first, so that a server that can't be reached is not tried twice in a row.
+  run.tunnelServer = server;
+  for (const product of ["nomad", ...others] as const) {
+    const secret =
+      secrets[product === "vault" ? "vaultKeys" : (`${product}ManagementToken` as const)];
+    const text = await fetchText(client, secret);
+    const token =
+      product === "vault"
+        ? jsonIn(Keys, text, secret, "rootToken").rootToken
+        : tokenIn(text, secret);
     const address = `https://localhost:${await forward(run, server, API_PORTS[product])}`;
-    open(run, product, { address, token: tokens[product], tls: { ca } });
+    open(run, product, { address, token, tls: { ca } });
   }
   return server;
 }

@@ -28,8 +28,8 @@ set -- $(timeout 5 nslookup -type=srv "$SERVICE.service.consul." | awk '/service
 [ $# -gt 0 ] || { echo "$SERVICE.service.consul has no SRV record"; exit 1; }
 timeout 5 wget -qO- "http://$1:$2/" | grep -q "$SERVICE" || { echo "no answer from $1:$2"; exit 1; }`;
 
-/** A web server that answers with its own name, writes that to its log, and has one metric. */
-export function serviceJob(run: Verification): Job {
+/** A web server that answers with its own name, writes that to its log, and has one metric. @param group more fields of its task group. */
+export function serviceJob(run: Verification, group: object = {}): Job {
   const { consul, platform } = run.config;
   const service = {
     Name: run.id,
@@ -48,31 +48,39 @@ export function serviceJob(run: Verification): Job {
     Networks: [{ DynamicPorts: [{ Label: "http", To: 8080 }] }],
     Services: [service],
     Tasks: [task(run, SERVE, ["http"])],
+    ...group,
   });
 }
 
 /**
  * A batch job that runs a script every second, and writes one line each time: `PASSED`, or the script's output.
  * @param fields more fields of its task.
+ * @param group more fields of its task group.
  */
 export function probeJob(
   run: Verification,
   name: string,
   script: string,
   fields: object = {},
+  group: object = {},
 ): Job {
   const repeat = `for _ in $(seq 7200); do said=$( (${script}\n) 2>&1) && said=${PASSED}; echo $said; sleep 1; done`;
   return job(run, `${run.id}-${name}`, "batch", {
     RestartPolicy: { Attempts: 0, Mode: "fail" },
     ReschedulePolicy: { Attempts: 0, Unlimited: false },
     Tasks: [{ ...task(run, repeat, []), ...fields }],
+    ...group,
   });
 }
 
 /** A probe that calls the service from any node except `notOn`. */
-export function callerJob(run: Verification, notOn: string): Job {
-  const Constraints = [{ LTarget: NODE_ID, Operand: "!=", RTarget: notOn }];
-  return probeJob(run, "caller", CALL, { Constraints });
+export function callerJob(run: Verification, notOn: readonly string[]): Job {
+  return probeJob(run, "caller", CALL, {}, avoiding(notOn));
+}
+
+/** The fields of a task group that may run on any node but these, also on one that joins later. */
+export function avoiding(nodes: readonly string[]): object {
+  return { Constraints: nodes.map((RTarget) => ({ LTarget: NODE_ID, Operand: "!=", RTarget })) };
 }
 
 /** A template for a task's `Templates`. */
@@ -82,7 +90,8 @@ export function template(path: string, text: string): object {
 
 const NODE_ID = `\${node.unique.id}`;
 
-function job(run: Verification, ID: string, Type: string, group: object): Job {
+/** A job with one task group, in the run's namespace and node pool. */
+export function job(run: Verification, ID: string, Type: string, group: object): Job {
   const TaskGroups = [{ Name: TASK, EphemeralDisk: { SizeMB: 10 }, ...group }];
   // With the lowest priority, the job never preempts other jobs.
   return {
@@ -95,7 +104,12 @@ function job(run: Verification, ID: string, Type: string, group: object): Job {
   };
 }
 
-function task({ id, options }: Verification, script: string, ports: readonly string[]): object {
+/** A task that runs a shell script in BusyBox. */
+export function task(
+  { id, options }: Verification,
+  script: string,
+  ports: readonly string[],
+): object {
   // The trap is needed, since the shell would ignore SIGTERM as the container's first process.
   const args = ["-c", `set -f; trap 'exit 0' TERM INT; ${script}`];
   return {

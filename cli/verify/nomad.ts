@@ -1,6 +1,8 @@
 import * as z from "zod";
+import type { ApiHttp } from "../../core/clients/http/api.ts";
 import { verdictOf } from "../../core/clients/nomad/allocations.ts";
 import { INSTANCE_ID_ATTRIBUTE } from "../../core/clients/nomad/nodes.ts";
+import type { JobRef } from "../../core/cluster/ports/workloads.ts";
 import { startedHealthy } from "../../core/cluster/replicas.ts";
 import { oneLine } from "../../core/contracts/util/text.ts";
 import { UserError } from "../../views/errors.ts";
@@ -40,15 +42,19 @@ const Evaluation = z.object({
 /** Submits a job, which the clean-up purges. */
 export function submit(run: Verification, job: Job): Promise<void> {
   const path = `/v1/job/${job.ID}`;
-  const query = { purge: "true" };
   return run.create(
     `job ${job.ID}`,
     () => run.nomad.send({ method: "POST", path, body: { Job: job }, repeatable: true }),
     {
       byHand: `nomad job stop -purge -namespace ${run.options.namespace} ${job.ID}`,
-      remove: () => run.nomad.send({ method: "DELETE", path, query, repeatable: true }),
+      remove: () => purge(run.nomad, { namespace: run.options.namespace, jobId: job.ID }),
     },
   );
+}
+
+export function purge(nomad: ApiHttp, { namespace, jobId }: JobRef): Promise<unknown> {
+  const query = { namespace, purge: "true" };
+  return nomad.send({ method: "DELETE", path: `/v1/job/${jobId}`, query, repeatable: true });
 }
 
 /** The ids of the pool's ready and eligible nodes. */

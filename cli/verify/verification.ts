@@ -1,10 +1,11 @@
 import { randomBytes } from "node:crypto";
-import { setTimeout as sleep } from "node:timers/promises";
 import type { ApiHttp } from "../../core/clients/http/api.ts";
+import type { ServerKind } from "../../core/clients/http/variables.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
-import { secondsOf } from "../../core/contracts/util/time.ts";
+import { addSeconds, secondsOf } from "../../core/contracts/util/time.ts";
 import { explain, isPortError, UserError } from "../../views/errors.ts";
 import { ok, type Result, unsure, wrong } from "../doctor/finding.ts";
+import { REAL } from "../servers.ts";
 
 /** The options of `drover verify`. */
 export interface Options {
@@ -34,23 +35,32 @@ interface Created {
   remove(): Promise<unknown>;
 }
 
-/** One run of `drover verify`: its connections, what it has created, and its waits. */
+/** One run of `drover verify` or of a drill: its connections, what it has created, and its waits. */
 export class Verification {
   /** The name of the service and its job. It is also the name prefix of everything else that the run creates. */
-  readonly id: string = `drover-verify-${randomBytes(4).toString("hex")}`;
+  readonly id: string;
   readonly config: Config;
   readonly options: Options;
   readonly pool: string;
   readonly signal: AbortSignal;
   /** Whether each finished check has passed, by the check's name. */
   readonly passed = new Map<string, boolean>();
-  /** `platform` is Nomad, in the namespace of the platform's jobs. */
-  readonly servers: { nomad?: ApiHttp; platform?: ApiHttp; vault?: ApiHttp } = {};
+  /** `nomad` is in the run's namespace, `platform` in that of the platform's jobs, and `anyNamespace` in that of each call. */
+  readonly servers: Partial<Record<ServerKind | "platform" | "anyNamespace", ApiHttp>> = {};
+  /** The server to which the Session Manager tunnels lead, if the run has opened any. */
+  tunnelServer: string | undefined;
   readonly connections: { close(): void }[] = [];
   readonly #created = new Map<string, Created>();
   #removed = 0;
 
-  constructor(config: Config, options: Options, pool: string, signal: AbortSignal) {
+  constructor(
+    config: Config,
+    options: Options,
+    pool: string,
+    signal: AbortSignal,
+    prefix = "drover-verify",
+  ) {
+    this.id = `${prefix}-${randomBytes(4).toString("hex")}`;
     this.config = config;
     this.options = options;
     this.pool = pool;
@@ -62,20 +72,21 @@ export class Verification {
     return this.servers.nomad;
   }
 
-  /** Polls every second until the result is ok or final. @returns the last result after the timeout. */
+  /** Polls until the result is ok or final. @returns the last result after the timeout. */
   async until(
     poll: () => Promise<Attempt>,
     seconds = secondsOf(this.options.timeout),
+    everySeconds = 1,
   ): Promise<Result> {
-    const endAt = performance.now() + seconds * 1_000;
+    const endAt = addSeconds(REAL.now(), seconds);
     for (;;) {
       this.signal.throwIfAborted();
       const { isFinal, ...result } = await poll().catch((error: unknown): Attempt => {
         if (!isPortError(error) || isRefusal(error)) throw error;
         return unsure(error.message);
       });
-      if (result.state === "ok" || isFinal || performance.now() >= endAt) return result;
-      await sleep(1_000);
+      if (result.state === "ok" || isFinal || REAL.now() >= endAt) return result;
+      await REAL.pause(everySeconds);
     }
   }
 

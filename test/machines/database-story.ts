@@ -20,6 +20,7 @@ import {
   until,
   untilPrinted,
 } from "./story/cluster.ts";
+import { databaseDrill } from "./story/drills.ts";
 import { awaitHistory } from "./story/replacements.ts";
 import { awaitShop, openShop, stepUnderOrders } from "./story/shop.ts";
 import { deploy, roll } from "./story/upgrade.ts";
@@ -73,6 +74,8 @@ async function losePower(id: string) {
   await on(id, `xfs_io -x -c shutdown ${ORDERS}`);
   await cutPower(id);
 }
+
+test("drover drill database refuses a volume with a file, and passes on empty ones", databaseDrill);
 
 test("the shop opens, and Drover knows that its database's data is kept", async () => {
   await until(async () => expect(await inService("database")).toHaveLength(1));

@@ -153,7 +153,7 @@ function connectHosts(): void {
     const group = tags[GROUP_TAG] ?? "";
     console.log(new Date(), id, group, privateIpAddress, state);
     if (state === "running" && broken !== "boot") void runHost(aws, instance, userDataOf(group));
-    if (state === "shutting-down") void cutPower(id);
+    if (state === "shutting-down") void endHost(id);
   });
   aws.runCommand.execute = ({ instanceId, documentName, parameters }) => {
     if (documentName === "AWS-RunShellScript")
@@ -164,6 +164,16 @@ function connectHosts(): void {
       parameters[key]?.[0] ?? Content.parameters[key].default;
     return runOn(instanceId, script.replace(/\{\{ (\w+) \}\}/g, fill));
   };
+}
+
+/** An ended host alone would unmount its kept volumes cleanly. Without a shutdown, XFS loses what it has in memory. */
+async function endHost(id: string): Promise<void> {
+  if (aws.ec2.withoutShutdown.has(id))
+    await runOn(
+      id,
+      "findmnt -lnt xfs -o SOURCE,TARGET | awk '/Elastic_Block_Store/ { print $2 }' | xargs -rn1 xfs_io -x -c shutdown",
+    );
+  await cutPower(id);
 }
 
 /** Pools have Spot instances. They start at twice their minimum, so that they can be scaled in. */

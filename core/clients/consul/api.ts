@@ -40,6 +40,7 @@ const MEANINGS: readonly MeaningRow[] = [
   { status: 500, text: /was not found in the Raft configuration/, means: "absent" },
   // Consul 1.8.7 lacks this endpoint.
   { status: [404, 405], path: "/v1/operator/raft/transfer-leader", means: "absent" },
+  { status: 404, path: /^\/v1\/kv\//, text: /^$/, means: "absent" },
   { status: 404, text: /token does not exist|Cannot find token/, means: "absent" },
   { status: 500, text: /No node found with name/, means: "absent" },
   {

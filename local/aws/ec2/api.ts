@@ -68,8 +68,9 @@ export function ec2Api(model: AwsModel): Api {
         const Output = text ? Buffer.from(text).toString("base64") : undefined;
         return { InstanceId, Timestamp: clock.now(), Output };
       }),
-      operation(TerminateInstancesCommand, ({ InstanceIds }) => {
+      operation(TerminateInstancesCommand, ({ InstanceIds, SkipOsShutdown }) => {
         const before = InstanceIds.map((id) => ec2.get(id));
+        if (SkipOsShutdown) for (const id of InstanceIds) ec2.withoutShutdown.add(id);
         const TerminatingInstances = before.map((instance) => ({
           InstanceId: instance.id,
           CurrentState: describeState(ec2.terminate(instance.id)),

@@ -31,6 +31,8 @@ export class Ec2Model extends Instances {
   readonly #troubles = new Listeners<[instanceId: string, "impaired" | "event-due"]>();
   /** Calls a listener when a status check begins to fail, and at the date of a scheduled event. */
   readonly onTrouble = this.#troubles.add;
+  /** The instances that were terminated with `SkipOsShutdown`. */
+  readonly withoutShutdown = new Set<string>();
 
   constructor(context: AwsContext, health: Health, timings: Partial<Ec2Timings> = {}) {
     super(context, timings);

@@ -4,12 +4,13 @@ import type { AwsModel } from "../../../local/aws/model.ts";
 import type { Answer } from "./services.ts";
 
 export function isForS3({ url = "" }: IncomingMessage): boolean {
-  return /[?&](versions\b|versionId=|x-id=(Put|Get)Object)/.test(url);
+  return /[?&](versions\b|versionId=|x-id=(Put|Get|Delete)Object)/.test(url);
 }
 
 /** The versioned bucket of the snapshots, in S3's own protocol. */
 export async function answerS3({ objects }: AwsModel, request: IncomingMessage): Promise<Answer> {
   const { pathname, searchParams } = new URL(request.url ?? "", "http://s3");
+  if (pathname.endsWith("/deployment.json")) return answerRecord(request);
   if (request.method === "PUT") {
     const Key = pathname.split("/").slice(2).join("/");
     const content = await buffer(request);
@@ -37,4 +38,16 @@ export async function answerS3({ objects }: AwsModel, request: IncomingMessage):
         <LastModified>${LastModified.toISOString()}</LastModified></Version>`,
     );
   return { body: `<ListVersionsResult>${versions.join("")}</ListVersionsResult>` };
+}
+
+let record = Buffer.alloc(0);
+
+/** The deployment's record, which has the lease. The stories run one command at a time, so no write can lose a race. */
+async function answerRecord(request: IncomingMessage): Promise<Answer> {
+  if (request.method !== "GET") {
+    record = await buffer(request);
+    return { body: "" };
+  }
+  if (record.length > 0) return { headers: { etag: '"1"' }, body: record };
+  return { status: 404, body: "<Error><Code>NoSuchKey</Code></Error>" };
 }

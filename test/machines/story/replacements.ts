@@ -1,20 +1,20 @@
 import { EC2 } from "@aws-sdk/client-ec2";
-import { expect } from "vitest";
+import { expect, type TestContext } from "vitest";
 import { outsideGate } from "../../helpers/gate.ts";
 import { HUB } from "../settings.ts";
 import {
   allocationOf,
   api,
-  autoScaling,
   inService,
   members,
-  resize,
   runningAllocations,
   until,
   untilPrinted,
 } from "./cluster.ts";
+import { drill } from "./drills.ts";
+import { awaitServers } from "./outages.ts";
 import { step } from "./requests.ts";
-import { awaitServices, verify } from "./services.ts";
+import { awaitServices, spreadReplicas, verify } from "./services.ts";
 import { deploy, expectNoWayBack, roll, upgradeServers } from "./upgrade.ts";
 
 export function replacements() {
@@ -26,19 +26,24 @@ export function replacements() {
     ),
   );
 
-  step("no request fails while a client is scaled in and a new one joins", async () => {
-    const { NodeName: id } = await allocationOf("hello");
-    await autoScaling.terminateInstanceInAutoScalingGroup({
-      InstanceId: id,
-      ShouldDecrementDesiredCapacity: true,
-    });
-    await resize("default", 2);
-    await awaitReplacement(id);
-    await awaitHistory(id, /removed node \S+ from Consul.*purged Nomad node/s);
-    expect(
-      JSON.stringify([await api("nomad", "nodes"), await api("consul", "catalog/nodes")]),
-    ).not.toContain(id);
-  });
+  outsideGate(() =>
+    step("drover drill server passes, and no request fails", async (context) => {
+      const { victim } = await drill(context, "server");
+      expect(await inService("servers")).not.toContain(victim);
+      await awaitServers();
+    }),
+  );
+
+  step("drover drill scale-in passes, and no request fails", (context) =>
+    drillClient(context, "scale-in"),
+  );
+
+  // Requests fail until the load balancer has dropped the client.
+  outsideGate(() =>
+    step("drover drill power-loss passes", (context) => drillClient(context, "power-loss"), {
+      failingSeconds: 30,
+    }),
+  );
 
   outsideGate(() =>
     step("drover verify --disrupt passes", async () => {
@@ -77,6 +82,17 @@ export function replacements() {
       },
     ),
   );
+}
+
+/** The drill ends the client without Prometheus, which has a replica of both services. */
+async function drillClient(context: TestContext, name: string) {
+  await spreadReplicas();
+  const { victim } = await drill(context, name);
+  await awaitReplacement(victim);
+  await awaitHistory(victim, /removed node \S+ from Consul.*purged Nomad node/s);
+  expect(
+    JSON.stringify([await api("nomad", "nodes"), await api("consul", "catalog/nodes")]),
+  ).not.toContain(victim);
 }
 
 export async function awaitReplacement(id: string) {

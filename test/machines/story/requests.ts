@@ -1,6 +1,6 @@
 import { hash } from "node:crypto";
 import { setTimeout as pause } from "node:timers/promises";
-import { expect, type TestOptions, test } from "vitest";
+import { expect, type TestContext, type TestOptions, test } from "vitest";
 
 export const API_KEY = 'a "key"';
 export const GREETING = new RegExp(
@@ -17,10 +17,14 @@ interface StepOptions extends TestOptions {
 }
 
 /** A test that runs under requests to both services, and prints how many went through each Traefik. */
-export function step(name: string, happen: () => Promise<unknown>, options: StepOptions = {}) {
+export function step(
+  name: string,
+  happen: (context: TestContext) => Promise<unknown>,
+  options: StepOptions = {},
+) {
   const { failingSeconds = 0, traefiks = 2, ...forVitest } = options;
-  test(name, forVitest, async ({ annotate }) => {
-    const { answers, failed } = await underRequests(happen);
+  test(name, forVitest, async (context) => {
+    const { answers, failed } = await underRequests(() => happen(context));
     const targets = [...new Set(answers.flatMap(({ target }) => target ?? []))];
     const [hello, relay] = SERVICES.map((service) =>
       targets.map(
@@ -29,7 +33,7 @@ export function step(name: string, happen: () => Promise<unknown>, options: Step
       ),
     );
     const seconds = new Set(failed.map(({ at }) => Math.floor(at / 1_000))).size;
-    await annotate(
+    await context.annotate(
       `hello ${hello.join(" + ")}, relay ${relay.join(" + ")}; ${failed.length} failed, in ${seconds} s`,
     );
 

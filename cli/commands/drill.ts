@@ -1,0 +1,105 @@
+import { Argument, Command } from "commander";
+import { UserError } from "../../views/errors.ts";
+import { withLease } from "../deploy/lease.ts";
+import { type DeploymentOptions, findConfigured } from "../deployment.ts";
+import { conclude, type Finding, printFinding, type Result, runCheck } from "../doctor/finding.ts";
+import { alarm } from "../drill/alarm.ts";
+import { powerLoss, scaleIn, watch } from "../drill/clients.ts";
+import { database, keptPoolOf } from "../drill/database.ts";
+import { Drill, type DrillOptions } from "../drill/drill.ts";
+import { checkReportFile, writeReport } from "../drill/report.ts";
+import { server } from "../drill/server.ts";
+import { choosePool, durationUpTo, interruptibly, withTestOptions } from "../verify/command.ts";
+
+// biome-ignore format: a table
+const DRILLS = {
+  "scale-in": [scaleIn, "Auto Scaling terminates a client: it is drained first, and no request fails"],
+  "power-loss": [powerLoss, "a client ends without a shutdown: its replicas return, and it is replaced"],
+  server: [server, "Nomad's leader ends without a shutdown: no request fails, and nothing is lost"],
+  database: [database, "a kept node is replaced, and then loses its power: no confirmed row is lost"],
+  alarm: [alarm, "an urgent alarm and a notification reach you, and you type their codes"],
+  watch: [watch, "you cause a fault, such as a Spot interruption: the cluster recovers"],
+} as const satisfies Record<string, readonly [(run: Drill) => Promise<Result>, summary: string]>;
+
+type Name = keyof typeof DRILLS;
+type Given = Omit<DrillOptions, "config"> & DeploymentOptions & { readonly report?: string };
+
+/** `drover drill`: causes a fault, and judges how the cluster heals. @param version Drover's release, for the report. */
+export function drillCommand(version: string): Command {
+  const list = Object.entries(DRILLS).map(([name, [, text]]) => `  ${name.padEnd(12)}${text}`);
+  return withTestOptions(new Command("drill"))
+    .description("cause a fault in the cluster, and check that it heals")
+    .addArgument(
+      new Argument("[drills...]", "they run in order, until one does not pass").choices(
+        Object.keys(DRILLS),
+      ),
+    )
+    .option(
+      "--within <duration>",
+      "how long a recovery, or a wait for you, may take",
+      durationUpTo("1h"),
+      "30m",
+    )
+    .option("--kept-pool <name>", "for the drill database: a pool whose kept volume is empty")
+    .option(
+      "--report <file>",
+      "write a report for a colleague or a bug report, also without a drill",
+    )
+    .option("--yes", "do not ask before a fault")
+    .option("--json", "print JSON: a list of {about, state, text, fix}")
+    .addHelpText(
+      "after",
+      `
+Drills:
+${list.join("\n")}
+
+It connects as drover verify does, and also to Consul. "drover docs evaluate" says more.
+
+Exit codes:
+  0    all drills have passed
+  1    something is wrong
+  2    nothing is wrong, but a drill was refused, or could not be checked
+  130  interrupted`,
+    )
+    .action((names: Name[], given: Given) => drill(names, given, version));
+}
+
+async function drill(names: readonly Name[], given: Given, version: string): Promise<void> {
+  const { report, json } = given;
+  if (names.length === 0 && !report)
+    throw new UserError(`name a drill (${Object.keys(DRILLS).join(", ")}), or pass --report`);
+  if (report !== undefined) checkReportFile(report);
+  const deployment = await findConfigured(given, names.length > 0 ? "change" : "read");
+  const { config, file, named } = deployment;
+  const options = { ...given, ...named, config: file };
+  // A wrong option for the last drill is refused before the first begins.
+  const planned = names.map((name) => ({
+    name,
+    pool: name === "database" ? keptPoolOf(config, options).nodePool : choosePool(config, options),
+  }));
+  const findings: Finding[] = [];
+  const record = (found: readonly Finding[]): void => {
+    findings.push(...found);
+    if (!json) found.forEach(printFinding);
+  };
+
+  async function runAll(signal: AbortSignal): Promise<Result[]> {
+    for (const { name, pool } of planned) {
+      const run = new Drill(name, deployment, options, pool, signal);
+      record(await runCheck([name, async () => [await DRILLS[name][0](run)]]));
+      record(await runCheck(["clean-up", () => run.cleanUp()]));
+      if (findings.some(({ state }) => state !== "ok")) break;
+    }
+    return [];
+  }
+
+  if (names.length > 0) {
+    await interruptibly("drill", async (interruption) => {
+      const alone = (): Promise<Result[]> =>
+        withLease(config, "drill", ({ signal }) => runAll(AbortSignal.any([interruption, signal])));
+      record(await runCheck(["lease", alone]));
+      conclude(findings, json);
+    });
+  } else if (json) conclude(findings, json);
+  if (report) await writeReport(report, deployment, version, findings);
+}

@@ -1,0 +1,127 @@
+import { createDataInventory } from "../../core/clients/aws/local-data.ts";
+import { findHiddenNamespaces } from "../../core/clients/nomad/access.ts";
+import { createAllocations } from "../../core/clients/nomad/allocations.ts";
+import { createListedNode } from "../../core/clients/nomad/cluster.ts";
+import { createWorkloads } from "../../core/clients/nomad/workloads.ts";
+import { isIngress, jobName } from "../../core/cluster/job-names.ts";
+import type { ClusterNode } from "../../core/cluster/picture.ts";
+import type { Allocation } from "../../core/cluster/ports/cluster.ts";
+import { confirmed, isLive, readServices } from "../../core/cluster/services.ts";
+import { disruptionOf, type Group } from "../../core/contracts/config/groups.ts";
+import { KEPT_MOUNTS_META, parseKeptMounts } from "../../core/contracts/stored/local-data.ts";
+import { listed } from "../../core/contracts/util/text.ts";
+import { heldData } from "../../core/data/inventory.ts";
+import { stakeOf } from "../../core/data/stake.ts";
+import { policyForNode, withoutKeptData } from "../../core/data/task-group.ts";
+import { UserError } from "../../views/errors.ts";
+import { type Drill, isDrillJob } from "./drill.ts";
+import type { Member, State } from "./state.ts";
+
+/** An instance with a Nomad client. */
+export interface Client extends Member {
+  readonly node: ClusterNode;
+  readonly policies: Group;
+}
+
+/** The clients in the drill's node pool, those with the fewest allocations first. */
+export function clientsOf({ config, pool }: Drill, { members }: State): Client[] {
+  return members
+    .flatMap(({ node, ...member }) => {
+      const policies = config.groups.find(({ name }) => name === member.group.name);
+      return policies && node?.nodePool === pool ? { ...member, node, policies } : [];
+    })
+    .sort((a, b) => a.node.allocations.length - b.node.allocations.length);
+}
+
+/** The ids of the other nodes in the drill's node pool. */
+export function nodesBesides(
+  { pool }: Drill,
+  { nodes }: State,
+  clients: readonly Client[],
+): string[] {
+  const ids = clients.map(({ node }) => node.id);
+  return nodes.flatMap(({ id, nodePool }) => (nodePool === pool && !ids.includes(id) ? id : []));
+}
+
+/** The first of the candidates whose loss would cost no data and no service. @throws {UserError} with each one's obstacle. */
+export async function chooseVictim(run: Drill, candidates: readonly Client[]): Promise<Client> {
+  const obstacles: string[] = [];
+  for (const client of candidates) {
+    const obstacle = await findObstacle(run, client);
+    if (!obstacle) return client;
+    obstacles.push(`${client.instanceId} ${obstacle}`);
+  }
+  throw new UserError(
+    `no node can be ended safely: ${listed(obstacles, "; ") || "there is no candidate"}`,
+  );
+}
+
+/** Asks again right before the fault, since jobs may have arrived after the user's answer. */
+export function recheckVictim(run: Drill, state: State, { instanceId }: Client): Promise<Client> {
+  return chooseVictim(
+    run,
+    clientsOf(run, state).filter((each) => each.instanceId === instanceId),
+  );
+}
+
+async function findObstacle(run: Drill, client: Client): Promise<string | undefined> {
+  if (client.protectedFromScaleIn) return "is protected from scale-in";
+  const allocations = await confirmed(() => createAllocations(run.api("nomad"))(client.node.id));
+  return (await findData(run, client, allocations)) ?? findLastReplicas(run, client, allocations);
+}
+
+/** A policy that accepts a loss in a drain does not accept it for a drill, so all data counts. */
+async function findData(
+  run: Drill,
+  { instanceId, node, policies }: Client,
+  allocations: readonly Allocation[],
+): Promise<string | undefined> {
+  const { documents, table } = await run.table();
+  const known = (await createDataInventory(documents, table).read()).get(instanceId) ?? [];
+  const mounts = parseKeptMounts(node.properties.get(`meta.${KEPT_MOUNTS_META}`));
+  const policy = policyForNode(disruptionOf(policies), mounts);
+  // What former jobs have left on a kept volume is known from a look into the volume.
+  const held = heldData(known, allocations, false).map((each) =>
+    each.state === "in-use"
+      ? each
+      : { ...each, localData: withoutKeptData(each.localData, policy) },
+  );
+  const stake = stakeOf(
+    held,
+    { isAccepted: isDrillJob },
+    await findHiddenNamespaces(run.api("nomad")),
+  );
+  if (stake.kind === "unreadable") return `may have data: ${stake.why}`;
+  return stake.kind === "data" ? `has data of ${listed(stake.items.map(jobName))}` : undefined;
+}
+
+const NO_METRICS = { count(): void {}, zero(): void {}, seconds(): void {} };
+
+async function findLastReplicas(
+  run: Drill,
+  { node }: Client,
+  allocations: readonly Allocation[],
+): Promise<string | undefined> {
+  const http = run.api("nomad");
+  const nomad = { ...createWorkloads(http), listedNode: createListedNode(http) };
+  const serving = allocations
+    .filter((each) => isLive(each) && !isDrillJob(each))
+    .filter((each) =>
+      each.jobType === "system"
+        ? isIngress(each, each.outline.staticPorts)
+        : each.jobType === "service",
+    );
+  const services = await readServices({ ports: { nomad, metrics: NO_METRICS } }, serving);
+  const last = services.find(({ healthy }) => healthy.every(({ nodeId }) => nodeId === node.id));
+  if (!last) return undefined;
+  const what = last.own[0]?.jobType === "system" ? "the only ingress," : "all replicas of";
+  return `has ${what} ${jobName(last.group)}`;
+}
+
+/** The victim and its jobs, as the end of a sentence. */
+export function describeVictim({ instanceId, group, node }: Member): string {
+  const jobs = new Set(node?.allocations.filter((each) => !isDrillJob(each)).map(jobName));
+  const suspended = group.suspendedProcesses.join(", ");
+  const warning = suspended && ` It may get no replacement: the group has suspended ${suspended}.`;
+  return `${instanceId} of ${group.name}. Your jobs there: ${[...jobs].join(", ") || "none"}.${warning}`;
+}

@@ -1,0 +1,64 @@
+import { setTimeout as sleep } from "node:timers/promises";
+import { ok, type Result, unsure, wrong } from "../doctor/finding.ts";
+import { requestIngress } from "./checks.ts";
+import { callerJob, PASSED } from "./jobs.ts";
+import { listAllocations, readOutput, submit } from "./nomad.ts";
+import type { Attempt, Verification } from "./verification.ts";
+
+export interface Traffic {
+  /** The nodes that are about to end, on which the calling task must not run. */
+  readonly notOn: readonly string[];
+  /** Failed requests are counted, but do not change the result. */
+  readonly mayFail?: boolean;
+}
+
+/** Runs `work` while the service gets requests on each path that has passed its check: the Consul name and the ingress. */
+export async function withTestTraffic(
+  run: Verification,
+  { notOn, mayFail }: Traffic,
+  work: () => Promise<Result>,
+): Promise<Result> {
+  const caller = run.passed.get("Consul name") ? callerJob(run, notOn) : undefined;
+  let calls: string[] = [];
+  const readCalls = async (): Promise<Attempt> => {
+    if (!caller) return ok("");
+    const allocations = await listAllocations(run, caller.ID);
+    // A replacement would lack the earlier calls.
+    const isFinal = allocations.length > 1;
+    const running = allocations.find(({ ClientStatus }) => ClientStatus === "running");
+    calls = running && !isFinal ? await readOutput(run, running) : [];
+    if (calls.length > 0) return ok("");
+    return { ...unsure("the task that sends the test requests is not running"), isFinal };
+  };
+  if (caller) await submit(run, caller);
+  const calling = await run.until(readCalls);
+  if (calling.state !== "ok") return calling;
+
+  const answers: string[] = [];
+  let hasWorkEnded = false;
+  const send = async (): Promise<void> => {
+    while (!hasWorkEnded && run.passed.get("ingress")) {
+      const { state, text } = await requestIngress(run);
+      answers.push(state === "ok" ? PASSED : text);
+      await sleep(250);
+    }
+  };
+  const [result] = await Promise.all([
+    work().finally(() => {
+      hasWorkEnded = true;
+    }),
+    send(),
+  ]);
+  const isComplete = (await run.until(readCalls)).state === "ok";
+  if (isComplete) answers.push(...calls);
+  const failed = answers.filter((answer) => answer !== PASSED);
+  const text = [
+    `${result.text}; ${failed.length} of ${answers.length} requests failed`,
+    failed.length > 0 ? `, such as: ${failed[0]}` : "",
+    isComplete ? "" : "; the calls by name are not counted, since their task was lost",
+  ].join("");
+  if (result.state !== "ok" || mayFail) return { ...result, text };
+  if (failed.length > 0)
+    return wrong(text, "drover history with the instance's id shows what Drover did");
+  return isComplete ? ok(text) : unsure(text);
+}
