@@ -28,6 +28,7 @@ const LONG = [
   // Servers, a local stack, a boot or a bundle for each case.
   "test/clients/contract.test.ts",
   "test/cli/{demo-stories,doctor,drain,input}.test.ts",
+  "test/cli/drill/*.test.ts",
   "test/cli/plan/{cluster,files}.test.ts",
   "test/infra/{bundle,cluster-machine,configuration,install,user-data}.test.ts",
 ];
@@ -35,6 +36,7 @@ const LONG = [
 /** The long files with the most processor time for each test. The gate leaves them to `.ci/run all`. */
 const OUTSIDE_GATE = [
   "test/cli/demo-stories.test.ts",
+  "test/cli/drill/{drills,tunnels}.test.ts",
   "test/cli/plan/files.test.ts",
   "test/{drain-client/kept-crash,scenarios/kept-standby,scenarios/kept-downtime,scenarios/kept-volume-is-watched,simulation/kept}.test.ts",
   "test/drain-client/{admissions-at-once,cancelled-maintenance,outage-at-the-deadline}.test.ts",

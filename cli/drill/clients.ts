@@ -1,4 +1,5 @@
 import { createAutoScaling } from "../../core/clients/aws/auto-scaling.ts";
+import { createInstanceReader } from "../../core/clients/aws/ec2.ts";
 import { createAllocations } from "../../core/clients/nomad/allocations.ts";
 import { jobName } from "../../core/cluster/job-names.ts";
 import type { Allocation } from "../../core/cluster/ports/cluster.ts";
@@ -64,18 +65,18 @@ async function onClient(
   const clients = clientsOf(run, state).filter(({ policies }) => !policies.keptMounts);
   if (clients.length < 2)
     throw new UserError(`node pool ${run.pool} needs two nodes without a kept volume`);
-  const victim = await chooseVictim(run, clients);
+  const victim = await chooseVictim(run, state, clients);
   await run.confirm(`${plan} ${describeVictim(victim)}`);
   const hosts = [...new Set([victim, ...clients])].slice(0, 2);
   await startService(run, nodesBesides(run, state, hosts));
+  const replicas = (await listAllocations(run, run.id)).filter(isHealthy);
+  const bare = hosts.find(({ node }) => !replicas.some(({ NodeID }) => NodeID === node.id));
+  if (bare)
+    throw new UserError(
+      `Nomad has placed no test replica on ${bare.instanceId}, which may be full`,
+    );
   return withTestTraffic(run, { notOn: [victim.node.id], mayFail }, async () => {
     const before = await requireHealthy(run);
-    const replicas = (await listAllocations(run, run.id)).filter(isHealthy);
-    const bare = hosts.find(({ node }) => !replicas.some(({ NodeID }) => NodeID === node.id));
-    if (bare)
-      throw new UserError(
-        `Nomad has placed no test replica on ${bare.instanceId}, which may be full`,
-      );
     return fault(await recheckVictim(run, before, victim), before);
   });
 }
@@ -96,12 +97,14 @@ function awaitHook(
     !(policies.drain.ignoreSystemJobs && isStoppedLast(each));
   let last = { at: faultAt, wasEmpty: false };
   return run.until(async (): Promise<Attempt> => {
-    // Nomad is read second: what it shows as running did still run after the hook.
+    // Without a hook, an instance shuts down while it is still `Terminating`.
+    const isUp = (await createInstanceReader(run.ec2)(instanceId))?.state === "running";
+    // Nomad is read last: what it shows as running did still run after the hook.
     const member = await autoScaling.instance(instanceId);
     const left = (await createAllocations(run.api("nomad"))(node.id)).filter(hasNotStopped);
     const jobs = listed([...new Set(left.map(jobName))]);
     const after = `after ${secondsSince(faultAt)} s`;
-    if (member && (isInService(member) || isHeldForDrain(member))) {
+    if (isUp && member && (isInService(member) || isHeldForDrain(member))) {
       last = { at: REAL.now(), wasEmpty: !jobs };
       const text = `${instanceId} is ${member.lifecycleState}, and runs ${jobs || "nothing"}`;
       run.progress(text);

@@ -32,6 +32,7 @@ export async function database(run: Drill): Promise<Result> {
   const keptNode = (state: State): Promise<Client> =>
     chooseVictim(
       run,
+      state,
       clientsOf(run, state).filter((each) => each.group.name === group),
     );
   const state = await begin(run);
@@ -43,6 +44,14 @@ export async function database(run: Drill): Promise<Result> {
   );
 
   const rows = new Rows(run);
+  const awaitReturn = async (before: State, victim: Client): Promise<Result> => {
+    const returned = await rows.awaitReturn(victim);
+    if (returned.state !== "ok") return returned;
+    const recovery = await awaitRecovery(run, before, victim);
+    return recovery.state === "ok"
+      ? returned
+      : { ...recovery, text: `${returned.text}, but ${recovery.text}` };
+  };
   await startWriter(run, volumes);
   requireOk(await run.until(() => rows.checkStart()), "the test job does not write");
   const table = await run.table();
@@ -56,7 +65,7 @@ export async function database(run: Drill): Promise<Result> {
     seconds: run.withinSeconds,
     meanwhile: () => rows.read(),
   });
-  const moved = replaced.state === "ok" ? await rows.awaitReturn([first]) : replaced;
+  const moved = replaced.state === "ok" ? await awaitReturn(state, first) : replaced;
   const text = `the replacement of ${first.instanceId}: ${moved.text}`;
   if (moved.state !== "ok") return { ...moved, text };
   run.progress(text);
@@ -65,11 +74,8 @@ export async function database(run: Drill): Promise<Result> {
   const second = await keptNode(before);
   await rows.read();
   await run.cutPower(second.instanceId);
-  const returned = await rows.awaitReturn([first, second]);
-  const both = `${text}; the power loss of ${second.instanceId}: ${returned.text}`;
-  if (returned.state !== "ok") return { ...returned, text: both };
-  const recovery = await awaitRecovery(run, before, second);
-  return recovery.state === "ok" ? ok(both) : { ...recovery, text: `${both}; ${recovery.text}` };
+  const returned = await awaitReturn(before, second);
+  return { ...returned, text: `${text}; the power loss of ${second.instanceId}: ${returned.text}` };
 }
 
 /** The pool that `--kept-pool` names, with the names of its kept volumes. @throws {UserError} with the valid names. */
@@ -90,6 +96,7 @@ export function keptPoolOf(
 /** The database's client: it remembers which rows each allocation has confirmed, since a log ends with its node. */
 class Rows {
   readonly #run: Drill;
+  readonly #endedNodes = new Set<string>();
   readonly #logs = new Map<string, WriterLog & { readonly node: string }>();
 
   constructor(run: Drill) {
@@ -124,12 +131,13 @@ class Rows {
   }
 
   /** Waits until the job writes on a new node, and compares the rows that it has found there with the confirmed ones. */
-  awaitReturn(ended: readonly Client[]): Promise<Result> {
+  awaitReturn(victim: Client): Promise<Result> {
+    this.#endedNodes.add(victim.node.id);
     const run = this.#run;
     return run.until(async (): Promise<Attempt> => {
       await this.read();
       const { earlier = [], later = [] } = Object.groupBy(this.#logs.values(), (log) =>
-        ended.some(({ node }) => node.id === log.node) ? "earlier" : "later",
+        this.#endedNodes.has(log.node) ? "earlier" : "later",
       );
       const confirmed = Math.max(...earlier.map((each) => each.confirmed));
       const [next] = later;

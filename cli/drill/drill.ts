@@ -35,6 +35,7 @@ export class Drill extends Verification {
   readonly table: () => Promise<TableConnection>;
   readonly withinSeconds: number;
   readonly autoScaling = new AutoScalingClient({});
+  readonly ec2 = new EC2Client({});
   readonly nodeCache = createClusterCache();
   readonly listServices = createServicesReader();
   readonly #name: string;
@@ -98,7 +99,7 @@ export class Drill extends Verification {
   /** Terminates an instance without a shutdown of its operating system. */
   async cutPower(instance: string): Promise<void> {
     this.signal.throwIfAborted();
-    await new EC2Client({}).send(
+    await this.ec2.send(
       new TerminateInstancesCommand({ InstanceIds: [instance], SkipOsShutdown: true }),
     );
     this.progress(`EC2 is terminating ${instance} without a shutdown`);

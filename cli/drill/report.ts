@@ -64,7 +64,7 @@ export async function writeReport(
       "--json",
       ...(named.bus ? ["--bus", named.bus] : []),
     ).then(JSON.parse, unread),
-    status: await outputOf(statusCommand()).then((text) => text.split("\n"), unread),
+    status: await outputOf(statusCommand()).then(linesOf, unread),
     unplaced: await outputOf(statusCommand(), "--jobs", "--json").then(JSON.parse, unread),
     inProgress,
     outcomes,
@@ -77,6 +77,11 @@ export async function writeReport(
     mode: 0o600,
   });
   printError(`wrote ${path}, and sent it nowhere. Read it before you pass it on.`);
+}
+
+/** Redacts first, since a wrapped line can part a secret from the word that gives it away. */
+function linesOf(screen: string): string[] {
+  return quote(screen.replace(/\n +/g, "\n"), Number.POSITIVE_INFINITY).split("\n");
 }
 
 function unread(error: Error): { error: string } {

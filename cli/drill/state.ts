@@ -22,7 +22,7 @@ import { openThroughServer } from "../verify/connection.ts";
 import { type Drill, isDrillJob, secondsSince } from "./drill.ts";
 
 /** How often the whole cluster is read, and so the precision of the printed times. */
-export const POLL_SECONDS = 3;
+export const POLL_SECONDS = 5;
 
 /** The cluster as AWS, Nomad, Consul and Vault describe it. Nothing in it comes from Drover's functions. */
 export interface State {
@@ -188,9 +188,12 @@ export function awaitRecovery(
   return run.until(poll, run.withinSeconds - secondsSince(faultAt), POLL_SECONDS);
 }
 
+/** The replacement needs a Consul agent if the victim had one. */
 function isReplaced(victim: Member, before: State, state: State): boolean {
-  const isNew = ({ group, instanceId }: Member): boolean =>
-    group.name === victim.group.name && !hasMember(before, instanceId);
+  const isNew = (member: Member): boolean =>
+    member.group.name === victim.group.name &&
+    !hasMember(before, member.instanceId) &&
+    Boolean(agentOf(member, state) || !agentOf(victim, before));
   return !hasMember(state, victim.instanceId) && state.members.some(isNew);
 }
 

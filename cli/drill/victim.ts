@@ -1,12 +1,10 @@
 import { createDataInventory } from "../../core/clients/aws/local-data.ts";
 import { findHiddenNamespaces } from "../../core/clients/nomad/access.ts";
 import { createAllocations } from "../../core/clients/nomad/allocations.ts";
-import { createListedNode } from "../../core/clients/nomad/cluster.ts";
-import { createWorkloads } from "../../core/clients/nomad/workloads.ts";
 import { isIngress, jobName } from "../../core/cluster/job-names.ts";
 import type { ClusterNode } from "../../core/cluster/picture.ts";
 import type { Allocation } from "../../core/cluster/ports/cluster.ts";
-import { confirmed, isLive, readServices } from "../../core/cluster/services.ts";
+import { confirmed, isLive, isSameGroup } from "../../core/cluster/services.ts";
 import { disruptionOf, type Group } from "../../core/contracts/config/groups.ts";
 import { KEPT_MOUNTS_META, parseKeptMounts } from "../../core/contracts/stored/local-data.ts";
 import { listed } from "../../core/contracts/util/text.ts";
@@ -44,10 +42,14 @@ export function nodesBesides(
 }
 
 /** The first of the candidates whose loss would cost no data and no service. @throws {UserError} with each one's obstacle. */
-export async function chooseVictim(run: Drill, candidates: readonly Client[]): Promise<Client> {
+export async function chooseVictim(
+  run: Drill,
+  state: State,
+  candidates: readonly Client[],
+): Promise<Client> {
   const obstacles: string[] = [];
   for (const client of candidates) {
-    const obstacle = await findObstacle(run, client);
+    const obstacle = await findObstacle(run, state, client);
     if (!obstacle) return client;
     obstacles.push(`${client.instanceId} ${obstacle}`);
   }
@@ -60,14 +62,15 @@ export async function chooseVictim(run: Drill, candidates: readonly Client[]): P
 export function recheckVictim(run: Drill, state: State, { instanceId }: Client): Promise<Client> {
   return chooseVictim(
     run,
+    state,
     clientsOf(run, state).filter((each) => each.instanceId === instanceId),
   );
 }
 
-async function findObstacle(run: Drill, client: Client): Promise<string | undefined> {
+async function findObstacle(run: Drill, state: State, client: Client): Promise<string | undefined> {
   if (client.protectedFromScaleIn) return "is protected from scale-in";
   const allocations = await confirmed(() => createAllocations(run.api("nomad"))(client.node.id));
-  return (await findData(run, client, allocations)) ?? findLastReplicas(run, client, allocations);
+  return (await findData(run, client, allocations)) ?? findLastReplicas(state, allocations);
 }
 
 /** A policy that accepts a loss in a drain does not accept it for a drill, so all data counts. */
@@ -95,27 +98,20 @@ async function findData(
   return stake.kind === "data" ? `has data of ${listed(stake.items.map(jobName))}` : undefined;
 }
 
-const NO_METRICS = { count(): void {}, zero(): void {}, seconds(): void {} };
-
-async function findLastReplicas(
-  run: Drill,
-  { node }: Client,
+function findLastReplicas(
+  { services }: State,
   allocations: readonly Allocation[],
-): Promise<string | undefined> {
-  const http = run.api("nomad");
-  const nomad = { ...createWorkloads(http), listedNode: createListedNode(http) };
-  const serving = allocations
+): string | undefined {
+  const last = allocations
     .filter((each) => isLive(each) && !isDrillJob(each))
     .filter((each) =>
       each.jobType === "system"
         ? isIngress(each, each.outline.staticPorts)
         : each.jobType === "service",
-    );
-  const services = await readServices({ ports: { nomad, metrics: NO_METRICS } }, serving);
-  const last = services.find(({ healthy }) => healthy.every(({ nodeId }) => nodeId === node.id));
-  if (!last) return undefined;
-  const what = last.own[0]?.jobType === "system" ? "the only ingress," : "all replicas of";
-  return `has ${what} ${jobName(last.group)}`;
+    )
+    .find((each) => !services.some((row) => isSameGroup(row, each) && row.survivesNodeLoss));
+  const what = last?.jobType === "system" ? "the only ingress," : "all replicas of";
+  return last && `has ${what} ${jobName(last)}`;
 }
 
 /** The victim and its jobs, as the end of a sentence. */
