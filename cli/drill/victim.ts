@@ -1,16 +1,12 @@
-import { createDataInventory } from "../../core/clients/aws/local-data.ts";
+import { readStake } from "../../core/clients/aws/local-data.ts";
 import { findHiddenNamespaces } from "../../core/clients/nomad/access.ts";
 import { createAllocations } from "../../core/clients/nomad/allocations.ts";
 import { isIngress, jobName } from "../../core/cluster/job-names.ts";
 import type { ClusterNode } from "../../core/cluster/picture.ts";
 import type { Allocation } from "../../core/cluster/ports/cluster.ts";
 import { confirmed, isLive, isSameGroup } from "../../core/cluster/services.ts";
-import { disruptionOf, type Group } from "../../core/contracts/config/groups.ts";
-import { KEPT_MOUNTS_META, parseKeptMounts } from "../../core/contracts/stored/local-data.ts";
+import type { Group } from "../../core/contracts/config/groups.ts";
 import { listed } from "../../core/contracts/util/text.ts";
-import { heldData } from "../../core/data/inventory.ts";
-import { stakeOf } from "../../core/data/stake.ts";
-import { policyForNode, withoutKeptData } from "../../core/data/task-group.ts";
 import { UserError } from "../../views/errors.ts";
 import { type Drill, isDrillJob } from "./drill.ts";
 import type { Member, State } from "./state.ts";
@@ -73,27 +69,14 @@ async function findObstacle(run: Drill, state: State, client: Client): Promise<s
   return (await findData(run, client, allocations)) ?? findLastReplicas(state, allocations);
 }
 
-/** A policy that accepts a loss in a drain does not accept it for a drill, so all data counts. */
 async function findData(
   run: Drill,
-  { instanceId, node, policies }: Client,
+  client: Client,
   allocations: readonly Allocation[],
 ): Promise<string | undefined> {
-  const { documents, table } = await run.table();
-  const known = (await createDataInventory(documents, table).read()).get(instanceId) ?? [];
-  const mounts = parseKeptMounts(node.properties.get(`meta.${KEPT_MOUNTS_META}`));
-  const policy = policyForNode(disruptionOf(policies), mounts);
-  // What former jobs have left on a kept volume is known from a look into the volume.
-  const held = heldData(known, allocations, false).map((each) =>
-    each.state === "in-use"
-      ? each
-      : { ...each, localData: withoutKeptData(each.localData, policy) },
-  );
-  const stake = stakeOf(
-    held,
-    { isAccepted: isDrillJob },
-    await findHiddenNamespaces(run.api("nomad")),
-  );
+  const hidden = await findHiddenNamespaces(run.api("nomad"));
+  // `checkEmpty` finds what former jobs have left on a kept volume.
+  const stake = await readStake(await run.table(), { ...client, allocations, hidden }, isDrillJob);
   if (stake.kind === "unreadable") return `may have data: ${stake.why}`;
   return stake.kind === "data" ? `has data of ${listed(stake.items.map(jobName))}` : undefined;
 }

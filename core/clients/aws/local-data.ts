@@ -1,8 +1,10 @@
 import { brotliCompressSync, brotliDecompressSync, constants } from "node:zlib";
 import type { DynamoDBDocumentClient } from "@aws-sdk/lib-dynamodb";
 import type * as z from "zod";
+import type { Allocation } from "../../cluster/ports/cluster.ts";
+import type { Host } from "../../cluster/ports/hosts.ts";
 import type { DataInventory, LossLog } from "../../cluster/ports/index.ts";
-import { policiesOf } from "../../contracts/config/groups.ts";
+import { disruptionOf, type Group, policiesOf } from "../../contracts/config/groups.ts";
 import type { Config } from "../../contracts/config/index.ts";
 import type { InstanceId } from "../../contracts/ids.ts";
 import { encode } from "../../contracts/stored/codec.ts";
@@ -10,15 +12,20 @@ import {
   type DataLoss,
   type HeldData,
   type Inventory,
+  KEPT_MOUNTS_META,
   LOCAL_DATA_ITEM,
   LOST_DATA_ITEM,
   LocalDataEntries,
   LocalDataItem,
   LostDataItem,
+  parseKeptMounts,
 } from "../../contracts/stored/local-data.ts";
 import type { RunItem } from "../../contracts/stored/run-item.ts";
 import { addSeconds, secondsBetween } from "../../contracts/util/time.ts";
 import { dataWarning, withoutAcceptedLoss } from "../../data/advice.ts";
+import { heldData } from "../../data/inventory.ts";
+import { type Stake, stakeOf, type Terms } from "../../data/stake.ts";
+import { policyForNode, withoutKeptData } from "../../data/task-group.ts";
 import { type Clock, PortError } from "../../engine/ports/index.ts";
 import { createSharedItems } from "./dynamodb.ts";
 
@@ -108,6 +115,32 @@ export async function readDataWarnings(
     );
     return warning ? { instanceId, ...warning } : [];
   });
+}
+
+interface ReadyClient {
+  readonly instanceId: InstanceId;
+  readonly node: Host;
+  readonly policies: Group;
+  readonly allocations: readonly Allocation[];
+  /** The namespaces that are missing from `allocations`. */
+  readonly hidden: string | undefined;
+}
+
+/** The data on a client, also that whose loss a policy accepts. Data on a kept volume counts only while a job uses it. */
+export async function readStake(
+  { documents, table }: { readonly documents: DynamoDBDocumentClient; readonly table: string },
+  { instanceId, node, policies, allocations, hidden }: ReadyClient,
+  isAccepted: Terms["isAccepted"],
+): Promise<Stake> {
+  const known = (await createDataInventory(documents, table).read()).get(instanceId) ?? [];
+  const mounts = parseKeptMounts(node.properties.get(`meta.${KEPT_MOUNTS_META}`));
+  const policy = policyForNode(disruptionOf(policies), mounts);
+  const held = heldData(known, allocations, false).map((each) =>
+    each.state === "in-use"
+      ? each
+      : { ...each, localData: withoutKeptData(each.localData, policy) },
+  );
+  return stakeOf(held, { isAccepted }, hidden);
 }
 
 /** The item as JSON. Equal items give equal texts, since encoding puts the fields into the schema's order. */
