@@ -35,7 +35,7 @@ export async function alarm(run: Drill): Promise<Result> {
       `This is a drill, and nothing is wrong. The ${what}'s code is ${codes.get(what)}.`,
     );
     if (sent.state !== "ok") return sent;
-    run.progress(sent.text);
+    run.showProgress(sent.text);
   }
   for (const [what, code] of codes) {
     let answer = await run.ask(`Type the ${what}'s code, or only Enter if it does not arrive:`);

@@ -107,7 +107,7 @@ function awaitHook(
     if (isUp && member && (isInService(member) || isHeldForDrain(member))) {
       last = { at: REAL.now(), wasEmpty: !jobs };
       const text = `${instanceId} is ${member.lifecycleState}, and runs ${jobs || "nothing"}`;
-      run.progress(text);
+      run.showProgress(text);
       return wrong(`${after}, ${text}`, fix);
     }
     if (jobs)
@@ -130,7 +130,7 @@ export async function watch(run: Drill): Promise<Result> {
     const caller = before.members.find(({ node }) =>
       node?.allocations.some(({ jobId }) => jobId === `${run.id}-caller`),
     );
-    run.progress(
+    run.showProgress(
       `cause your fault now${caller ? `, but not on ${caller.instanceId}, which sends the requests` : ""}`,
     );
     const findFault = async (): Promise<Result> => {

@@ -68,7 +68,7 @@ export async function database(run: Drill): Promise<Result> {
   const moved = replaced.state === "ok" ? await awaitReturn(state, first) : replaced;
   const text = `the replacement of ${first.instanceId}: ${moved.text}`;
   if (moved.state !== "ok") return { ...moved, text };
-  run.progress(text);
+  run.showProgress(text);
 
   const before = await requireHealthy(run);
   const second = await keptNode(before);
@@ -115,7 +115,7 @@ class Rows {
       this.#logs.set(allocation.ID, { ...log, node: allocation.NodeID });
       progress = `the test job writes on ${allocation.NodeName}`;
     }
-    run.progress(progress);
+    run.showProgress(progress);
   }
 
   /** Whether the job writes, and its deployment has ended, which would hold up a replacement. */

@@ -64,7 +64,7 @@ export class Drill extends Verification {
   }
 
   /** Prints a line to standard error, unless it repeats the last one. */
-  progress(text: string): void {
+  showProgress(text: string): void {
     if (text === this.#lastProgress) return;
     this.#lastProgress = text;
     printError(`${`+${secondsSince(this.#startedAt)}s`.padStart(7)}  ${this.#name}: ${text}`);
@@ -102,7 +102,7 @@ export class Drill extends Verification {
     await this.ec2.send(
       new TerminateInstancesCommand({ InstanceIds: [instance], SkipOsShutdown: true }),
     );
-    this.progress(`EC2 is terminating ${instance} without a shutdown`);
+    this.showProgress(`EC2 is terminating ${instance} without a shutdown`);
   }
 }
 

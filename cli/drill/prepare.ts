@@ -24,7 +24,7 @@ export async function begin(run: Drill): Promise<State> {
     // A drill's job outlives its markers, so that it leads the next run to them.
     if (DRILL_JOB.exec(job.jobId)?.[1] === "server") await removeMarkers(run, job);
     await purge(run.api("nomad"), job);
-    run.progress(`removed ${job.jobId}, which an earlier drill has left`);
+    run.showProgress(`removed ${job.jobId}, which an earlier drill has left`);
   }
   return requireHealthy(run);
 }
@@ -56,7 +56,7 @@ export async function requireHealthy(run: Drill): Promise<State> {
       ...runs.flatMap(({ id, finished }) => (finished ? [] : `the run ${id} has not ended`)),
     ];
     if (obstacles.length === 0) return ok("");
-    run.progress(`waiting for a healthy cluster: ${listed(obstacles, "; ")}`);
+    run.showProgress(`waiting for a healthy cluster: ${listed(obstacles, "; ")}`);
     return unsure(listed(obstacles, "; "), "drover status");
   };
   requireOk(await run.until(poll, undefined, POLL_SECONDS), "a drill needs a healthy cluster");
@@ -68,7 +68,7 @@ export const UNWATCHED = { [MAY_BE_DOWN_META_KEY]: "true" };
 
 /** Starts the test service, and finds the paths on which requests reach it. @throws {UserError} if there is none. */
 export async function startService(run: Drill, notOn: readonly string[] = []): Promise<void> {
-  run.progress(`starting the test service ${run.id}`);
+  run.showProgress(`starting the test service ${run.id}`);
   const job = serviceJob(run, { ...avoiding(notOn), Meta: UNWATCHED });
   requireOk(await checkPlacement(run, job), "the test service does not run");
   const { consul, platform } = run.config;
@@ -79,7 +79,7 @@ export async function startService(run: Drill, notOn: readonly string[] = []): P
   for (const [path, check] of Object.entries(paths)) {
     const { state, text } = await check(run);
     run.passed.set(path, state === "ok");
-    run.progress(state === "ok" ? text : `sending no requests to the ${path}: ${text}`);
+    run.showProgress(state === "ok" ? text : `sending no requests to the ${path}: ${text}`);
   }
   if (![...run.passed.values()].includes(true))
     throw new UserError("no request reaches the test service (drover verify)");

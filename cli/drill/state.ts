@@ -62,7 +62,7 @@ export async function readState(run: Drill): Promise<State> {
   try {
     return await readSources(run);
   } catch (error) {
-    const tell = (cause: Error): void => run.progress(explain(cause));
+    const tell = (cause: Error): void => run.showProgress(explain(cause));
     tell(error as Error);
     if (run.tunnelServer && (error as Error).cause instanceof TransportError)
       await openThroughServer(run, ["consul", "vault"]).catch(tell);
@@ -182,7 +182,7 @@ export function awaitRecovery(
       faults.map((each) => each.text),
       "; ",
     );
-    run.progress(text);
+    run.showProgress(text);
     return wrong(`the cluster has not recovered after ${elapsed} s: ${text}`, "drover status");
   };
   return run.until(poll, run.withinSeconds - secondsSince(faultAt), POLL_SECONDS);

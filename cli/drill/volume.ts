@@ -60,7 +60,7 @@ export function parseWriterLog(lines: readonly string[]): WriterLog | undefined 
 
 /** Looks into the volumes through read-only mounts. Nomad forgets a stopped job, whose data is still there. */
 export function checkEmpty(run: Drill, volumes: Volumes): Promise<Result> {
-  run.progress(`looking into ${volumes.names.join(" and ")}`);
+  run.showProgress(`looking into ${volumes.names.join(" and ")}`);
   const texts = { success: "", fix: "add a pool for the drill: drover docs evaluate" };
   return probe(run, probeJob(run, "inspect", INSPECT, ...mounting(volumes, true)), texts, "one");
 }

@@ -2,22 +2,11 @@ import { expect, type TestContext } from "vitest";
 import { CONFIG_FILE } from "../settings.ts";
 import { api, inService, on, run, until } from "./cluster.ts";
 
+const FLAGS = ["--config", CONFIG_FILE, "--yes", "--json", "--timeout", "8m", "--within", "8m"];
+
 /** Runs `drover drill`, which has to pass and to leave no job. @returns its result, and the first instance that this names. */
 export async function drill({ annotate }: TestContext, name: string, ...flags: string[]) {
-  const findings = JSON.parse(
-    await run(
-      "drover",
-      "drill",
-      name,
-      "--config",
-      CONFIG_FILE,
-      "--yes",
-      "--json",
-      "--within",
-      "8m",
-      ...flags,
-    ),
-  );
+  const findings = JSON.parse(await run("drover", "drill", name, ...FLAGS, ...flags));
   expect(findings).toMatchObject([
     { about: name, state: "ok" },
     { about: "clean-up", state: "ok" },
