@@ -118,8 +118,9 @@ export function createNodeTransport(options: NodeTransportOptions): Transport {
         return { status: 200, headers: response.headers, body: "" };
       }
       // The pipeline forwards errors to its last stream, so `readText` throws them.
+      // Nomad also marks a 204 as compressed, although it has no body.
       const content: Readable =
-        response.headers["content-encoding"] === "gzip"
+        response.headers["content-encoding"] === "gzip" && response.statusCode !== 204
           ? pipeline(response.body, createGunzip(), () => {})
           : response.body;
       const body = await readText(content, request.maxResponseBytes);
