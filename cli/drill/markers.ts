@@ -13,33 +13,34 @@ interface Marker extends Pick<ApiCall, "path" | "query" | "body"> {
   readonly deletePath?: string;
 }
 
-const VALUE = "stored before the fault";
+/** The same in each run, so that a marker whose removal has failed ends with the next `server` drill. */
+const NAME = "drover-drill";
 
 function markersOf({ namespace, jobId }: JobRef): Marker[] {
-  const secret = `${namespace}/${jobId}`;
+  const secret = `${namespace}/${NAME}`;
   return [
     {
       product: "nomad",
-      what: `the Nomad variable ${jobId}`,
-      path: `/v1/var/${jobId}`,
+      what: `the Nomad variable ${NAME}`,
+      path: `/v1/var/${NAME}`,
       query: { namespace },
-      body: { Items: { value: VALUE } },
-      byHand: `nomad var purge -namespace ${namespace} ${jobId}`,
+      body: { Items: { value: jobId } },
+      byHand: `nomad var purge -namespace ${namespace} ${NAME}`,
     },
     {
       product: "consul",
-      what: `the Consul key ${jobId}`,
-      path: `/v1/kv/${jobId}`,
+      what: `the Consul key ${NAME}`,
+      path: `/v1/kv/${NAME}`,
       query: { raw: "" },
-      body: VALUE,
-      byHand: `consul kv delete ${jobId}`,
+      body: jobId,
+      byHand: `consul kv delete ${NAME}`,
     },
     {
       product: "vault",
       what: `secret/${secret} in Vault`,
       path: `/v1/secret/data/${secret}`,
       deletePath: `/v1/secret/metadata/${secret}`,
-      body: { data: { value: VALUE } },
+      body: { data: { value: jobId } },
       byHand: `vault kv metadata delete -mount=secret ${secret}`,
     },
   ];
@@ -56,7 +57,7 @@ export async function storeMarkers(run: Drill): Promise<() => Promise<Result>> {
   return async () => {
     for (const { product, what, path, query } of markers) {
       const answer = await run.api(product).send({ method: "GET", path, query });
-      if (!answer?.body.includes(VALUE)) return wrong(`${what} is lost`, "drover doctor");
+      if (!answer?.body.includes(run.id)) return wrong(`${what} is lost`, "drover doctor");
     }
     return ok("a variable, a key and a secret are still there");
   };

@@ -1,4 +1,3 @@
-import { setTimeout as sleep } from "node:timers/promises";
 import { ok, type Result, unsure, wrong } from "../doctor/finding.ts";
 import { requestIngress } from "./checks.ts";
 import { callerJob, PASSED } from "./jobs.ts";
@@ -34,21 +33,15 @@ export async function withTestTraffic(
   const calling = await run.until(readCalls);
   if (calling.state !== "ok") return calling;
 
-  const answers: string[] = [];
-  let hasWorkEnded = false;
-  const send = async (): Promise<void> => {
-    while (!hasWorkEnded && run.passed.get("ingress")) {
-      const { state, text } = await requestIngress(run);
-      answers.push(state === "ok" ? PASSED : text);
-      await sleep(250);
-    }
-  };
-  const [result] = await Promise.all([
-    work().finally(() => {
-      hasWorkEnded = true;
-    }),
-    send(),
-  ]);
+  const requests: Promise<string>[] = [];
+  const send = (): unknown =>
+    requests.push(
+      requestIngress(run).then(({ state, text }) => (state === "ok" ? PASSED : text), String),
+    );
+  // At a constant rate: if each request waited for the last, a hang of ten seconds would count once.
+  const timer = run.passed.get("ingress") ? setInterval(send, 250) : undefined;
+  const result = await work().finally(() => clearInterval(timer));
+  const answers = await Promise.all(requests);
   const isComplete = (await run.until(readCalls)).state === "ok";
   if (isComplete) answers.push(...calls);
   const failed = answers.filter((answer) => answer !== PASSED);
