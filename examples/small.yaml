@@ -1,5 +1,5 @@
 # yaml-language-server: $schema=../docs/configuration.schema.json
-# A cheap test cluster: one server, one pool of clients, one NAT gateway. docs/getting-started/cluster.md says how to deploy it.
+# A cheap test cluster: one server, one pool of clients, one NAT gateway. docs/tasks/cluster.md says how to deploy it.
 name: small
 account: "123456789012" # your AWS account
 region: eu-central-1

@@ -1,4 +1,4 @@
-/** What `import … from "drover"` gives. docs/getting-started/constructs.md describes it. */
+/** What `import … from "drover"` gives. docs/tasks/constructs.md describes it. */
 
 import type * as z from "zod";
 import type * as outcomes from "../core/contracts/events/outcomes.ts";

@@ -2,10 +2,11 @@ import { globSync, readFileSync } from "node:fs";
 import { basename, join } from "node:path";
 import { Command } from "commander";
 import { UserError } from "../../views/errors.ts";
+import { FORMER_PAGES } from "../former-pages.ts";
 import { print } from "../output.ts";
 
 const FOLDER = join(import.meta.dirname, "../../docs");
-/** The pages, grouped as in the README. alarms.md is not in a group's folder, since deployed alarms link to its path. */
+/** The pages, grouped as in the index. alarms.md is not in a group's folder, since deployed alarms link to its path. */
 const GROUPS = {
   "Getting started": ["getting-started/*.md"],
   Concepts: ["concepts/*.md"],
@@ -57,8 +58,7 @@ function listPages(): string {
  * @throws {UserError} if there is no such page or section.
  */
 export function readManual(link: string, named?: string): string {
-  const [path = "", section = named] = link.split("#");
-  const page = nameOf(path);
+  const [page, section] = locate(link, named);
   const text = textOf(fileOf(page));
   if (!section) return text.trimEnd();
   const headings = headingsOf(text);
@@ -69,6 +69,15 @@ export function readManual(link: string, named?: string): string {
   }
   const end = headings.find(({ index, level }) => index > start.index && level <= start.level);
   return text.slice(start.index, end?.index).trimEnd();
+}
+
+/** The present page and section of a link, which may be from an earlier release. */
+function locate(link: string, named?: string): [page: string, section: string | undefined] {
+  const [path = "", section = named] = link.split("#");
+  const name = nameOf(path);
+  const moved = FORMER_PAGES.get(`${name}#${section}`);
+  const [page = name, start] = (moved ?? FORMER_PAGES.get(name))?.split("#") ?? [];
+  return [page, moved ? start : (section ?? start)];
 }
 
 function fileOf(page: string): string {
@@ -105,7 +114,7 @@ const EXCERPT_CONTEXT_CHARACTERS = 50;
 function searchManual(query: string, page: string | undefined): string {
   const phrase = query.trim().replace(/\s+/g, " ");
   if (!phrase) throw new UserError("--search needs a word");
-  const files = page ? [fileOf(nameOf(page))] : filesOf(Object.values(GROUPS).flat());
+  const files = page ? [fileOf(locate(page)[0])] : filesOf(Object.values(GROUPS).flat());
   const sections = files.flatMap(sectionsOf);
   const literal = (text: string) => text.replace(/\W/g, "\\$&");
   // Whole words, or "CA" would match "can".

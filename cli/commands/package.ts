@@ -29,7 +29,7 @@ export function packageCommand(): Command {
       "after",
       `
 Run it again after each change of the configuration, and after an upgrade. The module in the subfolder terraform
-deploys the files; "drover docs deploy with-terraform" explains it.`,
+deploys the files; "drover docs constructs with-terraform" explains it.`,
     )
     .action(writeFiles);
 }

@@ -38,13 +38,16 @@ export async function checkProbe(
       : [
           wrong(
             `${name} is not a sysbatch or parameterised job with one task group`,
-            "see drover docs probe",
+            "see drover docs heal probe-a-node",
           ),
         ];
   }
   if (!isInstalled)
     return [
-      ok(`its nodes have no probe: ${NO_PROBE_EFFECT}`, "set heal.probeJob: see drover docs probe"),
+      ok(
+        `its nodes have no probe: ${NO_PROBE_EFFECT}`,
+        "set heal.probeJob: see drover docs heal probe-a-node",
+      ),
     ];
   const advice = group.site
     ? "run drover node update for these machines"

@@ -144,7 +144,10 @@ class Rows {
       if (next && next.found < confirmed) {
         const text = `only ${next.found} of ${confirmed} confirmed rows are there`;
         return {
-          ...wrong(text, "put no data on this pool, and report this: drover docs support"),
+          ...wrong(
+            text,
+            "put no data on this pool, and report this: drover docs troubleshooting collect-what-support-needs",
+          ),
           isFinal: true,
         };
       }

@@ -5,7 +5,7 @@ import { establishedNodes, SAME_TIME_SECONDS } from "../health/image.ts";
 import { failsToStart, familyOf, isSameTaskGroup, works } from "../health/outcomes.ts";
 import { PENDING_SECONDS } from "../health/symptoms.ts";
 
-// An image can also fail a task that has started well. docs/tasks/patching.md has the rules for users.
+// An image can also fail a task that has started well. docs/concepts/how-rolls-work.md has the rules for users.
 
 /** An allocation, and since when it has failed its health checks. */
 export interface Observed extends TaskOutcome {

@@ -1,4 +1,4 @@
-# Deploys what `drover package` wrote. `drover docs deploy with-terraform` explains it.
+# Deploys what `drover package` wrote. `drover docs constructs with-terraform` explains it.
 
 terraform {
   required_version = ">= 1.3"

@@ -28,7 +28,7 @@ import {
 import { isProbeRunning } from "./tasks.ts";
 
 // Failing tasks only make a node suspect. Whether the node is at fault is decided by Drover's own probe task.
-// docs/tasks/probe.md has the rules for users.
+// docs/tasks/heal.md#probe-a-node has the rules for users.
 
 export const POLL_SECONDS = 5;
 /** Nomad usually places a probe within this time. */

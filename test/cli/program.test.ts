@@ -74,7 +74,7 @@ it("drover docs --search prints commands that show the word, also where headings
 
 it("drover docs --search finds the words of a phrase that the manual does not have", async () => {
   const { stdout } = await drover(["docs", "--search", "rotate CA"]);
-  expect(stdout).toMatch(/^drover docs certificates renew-the-ca$/m);
+  expect(stdout).toMatch(/^drover docs machines renew-the-ca$/m);
 });
 
 it.each(["testing", "architecture", "docs/adr/0010-healing.md"])(

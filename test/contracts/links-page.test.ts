@@ -1,5 +1,5 @@
 import { existsSync, globSync, readFileSync } from "node:fs";
-import { basename, dirname, join, normalize } from "node:path";
+import { basename, dirname, join, normalize, relative } from "node:path";
 import { expect, it } from "vitest";
 import { readManual } from "../../cli/commands/docs.ts";
 import { REPOSITORY } from "../helpers/samples.ts";
@@ -39,12 +39,14 @@ it("every page and heading that the source names exists", () => {
   for (const { to } of unresolved) expect(readManual(to)).toMatch(/^#/);
 });
 
-it("the README lists every page of the manual", () => {
+it("the index lists every page of the manual", () => {
   const pages = find("docs/*.md", "docs/{getting-started,concepts,tasks,reference}/*.md").filter(
-    (page) => page !== "docs/runbook.md",
+    (page) => !["docs/runbook.md", "docs/README.md"].includes(page),
   );
   expect(pages.length).toBeGreaterThan(40);
-  expect(pages.filter((page) => !read("README.md").includes(`](${page})`))).toEqual([]);
+  expect(
+    pages.filter((page) => !read("docs/README.md").includes(`](${relative("docs", page)})`)),
+  ).toEqual([]);
 });
 
 it("no two pages have the same name, by which drover docs finds them", () => {

@@ -104,7 +104,7 @@ export class WrappedRotating extends Rotating<ReturnType<typeof rotatedSecretId>
       : { exitStatus: 1, output: "== proxy is failed" };
   }
 
-  /** As docs/reference/rotation-rules.md has a machine do it. @returns whether it has what is in its parameter. */
+  /** As docs/tasks/rotate.md has a machine do it. @returns whether it has what is in its parameter. */
   #fetch(id: string): boolean {
     const text = this.parameter(id) ?? "";
     if (text !== "" && this.#opened.get(id) === text) return true;

@@ -1,4 +1,4 @@
-// A pool that has grown to three nodes is renamed as docs/getting-started/cluster.md says: the new one is added, with its
+// A pool that has grown to three nodes is renamed as docs/tasks/cluster.md says: the new one is added, with its
 // minimum of one node, and then the old one is removed (eksctl-io/eksctl#1524, aws/containers-roadmap#1636).
 // The hooks leave 15 minutes, and a node boots in two.
 import { expect, it } from "vitest";

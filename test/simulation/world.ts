@@ -285,7 +285,7 @@ export class World extends Launches {
     );
   }
 
-  /** Whether a stopped roll keeps the services that return off this new node: docs/tasks/patching.md, "How services return". */
+  /** Whether a stopped roll keeps the services that return off this new node: docs/concepts/how-rolls-work.md, "How services return". */
   #isAvoided(id: string): boolean {
     return this.unfinishedRuns().some(
       ({ stopped, surge }) => stopped && surge?.avoid?.includes(id),

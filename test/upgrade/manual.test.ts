@@ -6,6 +6,7 @@ import { readManual } from "../../cli/commands/docs.ts";
 import { FUNCTION_NAMES } from "../../core/contracts/functions.ts";
 import { REPOSITORY } from "../helpers/samples.ts";
 import { releases } from "./releases.ts";
+import SECTIONS from "./sections.json" with { type: "json" };
 
 /** Alarms link to the first up to 0.2.0, and to the second since. */
 const ALARM_PAGES = ["docs/runbook.md", "docs/alarms.md"];
@@ -28,6 +29,19 @@ describe.each(releases())("of $name", ({ read }) => {
     expect(anchors.length).toBeGreaterThan(20);
     expect(anchors.filter((anchor) => !headings.includes(anchor))).toEqual([]);
   });
+});
+
+it("drover docs prints every section of 0.7.0", () => {
+  for (const [page, sections] of Object.entries(SECTIONS))
+    for (const section of sections.split(" ")) expect(readManual(page, section)).toMatch(/^#/);
+});
+
+it.each([
+  ["leave-a-zone", "## Leave a sick zone"],
+  ["docs/reference/certificates.md#renew-the-ca", "### Renew the CA"],
+  ["healing-rules#the-disruption-budget", "## The disruption budget"],
+])("the former %s opens at %s", (link, heading) => {
+  expect(readManual(link).split("\n")[0]).toBe(heading);
 });
 
 describe("of what 0.4.0 has released, but not recorded", () => {

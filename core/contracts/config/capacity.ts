@@ -30,7 +30,7 @@ export const CapacityPolicy = z.strictObject({
     .regex(/^(zone|([1-8]\d?|90?)%)$/, 'must be zone, or a percentage up to 90%, such as "20%"')
     .optional()
     .describe(
-      "[Spare capacity](../tasks/zones.md#spare-capacity) for which the group also grows: a share of the node pool's CPU and memory, such as `20%`, or `zone` for the loss of its largest zone.",
+      "[Spare capacity](../concepts/how-capacity-works.md#spare-capacity) for which the group also grows: a share of the node pool's CPU and memory, such as `20%`, or `zone` for the loss of its largest zone.",
     ),
 });
 export type CapacityPolicy = z.infer<typeof CapacityPolicy>;

@@ -87,7 +87,7 @@ const Images = z.strictObject({
     .max(365)
     .optional()
     .describe(
-      "An image [is deleted](../getting-started/cluster.md#machine-images) when it is this old, and no machine has started from it for as long. Without it, all are kept.",
+      "An image [is deleted](../tasks/cluster.md#machine-images) when it is this old, and no machine has started from it for as long. Without it, all are kept.",
     ),
 });
 
@@ -104,10 +104,10 @@ export const Cluster = z.strictObject({
     )
     .optional()
     .describe(
-      "The [region](../getting-started/bring-your-jobs.md#the-region) that jobs name in `region`. Without it, `global`. It can't be changed after the first deployment.",
+      "The [region](../tasks/bring-your-jobs.md#the-region) that jobs name in `region`. Without it, `global`. It can't be changed after the first deployment.",
     ),
   nomadDatacenter: Datacenter.optional().describe(
-    "The [datacenter](../getting-started/bring-your-jobs.md#datacenters) that jobs name in `datacenters`. Without it, the Region. Consul's is always the Region.",
+    "The [datacenter](../tasks/bring-your-jobs.md#datacenters) that jobs name in `datacenters`. Without it, the Region. Consul's is always the Region.",
   ),
   servers: Servers.superRefine(checkOneImage)
     .prefault({})
@@ -119,7 +119,7 @@ export const Cluster = z.strictObject({
     .boolean()
     .optional()
     .describe(
-      "Whether [the seal key](../getting-started/cluster.md#the-seal-key) can be replicated to another Region. It can't be changed after the first deployment.",
+      "Whether [the seal key](../tasks/cluster.md#the-seal-key) can be replicated to another Region. It can't be changed after the first deployment.",
     ),
   pools: z
     .array(Pool)
@@ -136,10 +136,10 @@ export const Cluster = z.strictObject({
       "The Auto Scaling groups of Nomad clients: at most 100, and fewer with `scaling` or `warmPool`.",
     ),
   software: Software.optional().describe(
-    "The [versions](../getting-started/cluster.md#software) that new machines install. A program that is left out follows Drover's default, which an upgrade can change.",
+    "The [versions](../tasks/cluster.md#software) that new machines install. A program that is left out follows Drover's default, which an upgrade can change.",
   ),
   images: Images.optional().describe(
-    "Pipelines that build [machine images](../getting-started/cluster.md#machine-images). Without them, each machine installs its programs at its first boot.",
+    "Pipelines that build [machine images](../tasks/cluster.md#machine-images). Without them, each machine installs its programs at its first boot.",
   ),
   logins: Logins.optional().describe(
     "[Who may log in](../tasks/logins.md) to Nomad and Vault. Without it, there are only the root credentials.",
@@ -151,7 +151,7 @@ export const Cluster = z.strictObject({
     .boolean()
     .default(true)
     .describe(
-      "Whether CloudFormation refuses to delete the stacks. [`drover destroy`](../getting-started/remove.md) lifts it.",
+      "Whether CloudFormation refuses to delete the stacks. [`drover destroy`](../tasks/remove.md) lifts it.",
     ),
 });
 export type ClusterConfig = z.infer<typeof Cluster>;

@@ -54,7 +54,7 @@ export const DisruptionPolicy = z.strictObject({
     .boolean()
     .optional()
     .describe(
-      "`true`: when all replicas of a healthy service are on one node or in one zone, Drover [moves one](../tasks/zones.md#rebalancing).",
+      "`true`: when all replicas of a healthy service are on one node or in one zone, Drover [moves one](../concepts/how-capacity-works.md#rebalancing).",
     ),
   finalSnapshot: z
     .strictObject({

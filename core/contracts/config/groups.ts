@@ -149,7 +149,7 @@ export const HealPolicy = z.strictObject({
     })
     .optional()
     .describe(
-      "A sysbatch or parameterised job that [tests a node](../tasks/probe.md) on which tasks fail. Machines that Drover installs need none.",
+      "A sysbatch or parameterised job that [tests a node](../tasks/heal.md#probe-a-node) on which tasks fail. Machines that Drover installs need none.",
     ),
   verifySeconds: seconds(15, 3_600)
     .default(180)
@@ -224,10 +224,10 @@ export const JoinPolicy = z.strictObject({
   warmUpSeconds: seconds(0, 3_600)
     .default(0)
     .describe(
-      "How long an instance is held on its way into a [warm pool](../reference/join-rules.md#warm-pools), so that its user data can finish.",
+      "How long an instance is held on its way into a [warm pool](../concepts/how-joins-work.md#warm-pools), so that its user data can finish.",
     ),
   nodePool: Text.default("default").describe(
-    "The expected node pool. It also decides which groups share a [disruption budget and circuit breaker](../tasks/heal.md#the-replacement).",
+    "The expected node pool. It also decides which groups share a [disruption budget and circuit breaker](../concepts/how-drains-work.md#the-disruption-budget).",
   ),
   datacenter: Text.optional().describe("The expected Nomad datacenter. Without it, any."),
   nomadVersion: z
@@ -241,7 +241,7 @@ export const JoinPolicy = z.strictObject({
     .array(Text)
     .optional()
     .describe(
-      "The task drivers that have to be healthy, such as `[docker]`, for [joining and healing](../reference/healing-rules.md#every-status-of-a-nomad-node). Without the list, those that Nomad detects.",
+      "The task drivers that have to be healthy, such as `[docker]`, for [joining and healing](../concepts/how-health-works.md#sources-and-verdicts). Without the list, those that Nomad detects.",
     ),
   smokeJob: z
     .strictObject({

@@ -107,16 +107,14 @@ const Fields = z.strictObject({
   mode: z
     .enum(["act", "observe"])
     .default("act")
-    .describe(
-      "What Drover may do until an operator sets [the mode](../getting-started/deploy.md#the-mode).",
-    ),
+    .describe("What Drover may do until an operator sets [the mode](../tasks/pause.md#the-modes)."),
   account: AccountId.describe("The AWS account, in quotes. Events of other accounts are ignored."),
   region: z
     .string()
     .regex(/^[a-z]{2}(-[a-z]+)+-\d$/, "must be an AWS region such as eu-central-1")
     .describe("The AWS Region, such as `eu-central-1`."),
   tags: Tags.optional().describe(
-    "[Tags](../getting-started/cluster.md#tags) for the resources of the stacks, and for instances and volumes: `{team: platform}`.",
+    "[Tags](../tasks/cluster.md#tags) for the resources of the stacks, and for instances and volumes: `{team: platform}`.",
   ),
   ...ACCOUNT_FIELDS,
   cluster: Cluster.optional().describe("A cluster that Drover creates."),
@@ -162,7 +160,7 @@ const Fields = z.strictObject({
     "What Consul's catalog holds of [nodes outside Auto Scaling](events.md#nodes-outside-auto-scaling).",
   ),
   rotate: Rotate.optional().describe(
-    "What is [rotated](../tasks/rotate.md). Even an empty section enables [warnings](../reference/rotation-rules.md#expiry-watch) before Drover's own credentials expire.",
+    "What is [rotated](../tasks/rotate.md). Even an empty section enables [warnings](../concepts/how-rotations-work.md#expiry-watch) before Drover's own credentials expire.",
   ),
   groups: z
     .array(Group)

@@ -33,7 +33,7 @@ export const Ingress = z
       .boolean()
       .optional()
       .describe(
-        "`true`: the load balancer accepts a [zonal shift](../tasks/leave-a-zone.md#start-a-zonal-shift).",
+        "`true`: the load balancer accepts a [zonal shift](../tasks/zones.md#leave-a-sick-zone).",
       ),
     waf: z.boolean().default(false).describe("Filters requests with AWS's managed WAF rules."),
     internal: z

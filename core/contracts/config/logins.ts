@@ -97,7 +97,7 @@ const Team = z.strictObject({
     )
     .default([])
     .describe(
-      "The [host volumes](../getting-started/bring-your-jobs.md#host-volumes) that its jobs may mount.",
+      "The [host volumes](../tasks/bring-your-jobs.md#host-volumes) that its jobs may mount.",
     ),
   createHostVolumes: z
     .boolean()

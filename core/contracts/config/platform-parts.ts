@@ -156,10 +156,10 @@ export const Site = z.strictObject({
     .ipv4()
     .optional()
     .describe(
-      "The public address of its router, to which Drover creates a Site-to-Site VPN from `cluster.network`. Without it, you [connect the networks](../reference/site-rules.md#the-network).",
+      "The public address of its router, to which Drover creates a Site-to-Site VPN from `cluster.network`. Without it, you [connect the networks](site-rules.md#the-network).",
     ),
   nodePool: Text.optional().describe(
-    "An AWS node pool that the site's machines [also join](../reference/site-rules.md#there-first-and-in-aws-when-needed). The pool's jobs fill the site first, and overflow into AWS.",
+    "An AWS node pool that the site's machines [also join](site-rules.md#there-first-and-in-aws-when-needed). The pool's jobs fill the site first, and overflow into AWS.",
   ),
   returnAfterSeconds: Group.shape.site.unwrap().shape.returnAfterSeconds,
   budget: Group.shape.budget,

@@ -17,7 +17,7 @@ export const Platform = z.strictObject({
     .array(z.string().regex(/^[A-Za-z0-9-]{1,128}$/, "must be the name of one Nomad namespace"))
     .optional()
     .describe(
-      'The namespaces in which Traefik and Prometheus find [services with `provider = "nomad"`](../tasks/nomad-services.md). Without it: `default` and those of the teams in a new cluster, and none in an existing one.',
+      'The namespaces in which Traefik and Prometheus find [services with `provider = "nomad"`](../tasks/platform.md#nomads-own-services). Without it: `default` and those of the teams in a new cluster, and none in an existing one.',
     ),
   variables: z
     .record(z.string(), z.record(z.string(), z.unknown()))
@@ -26,7 +26,7 @@ export const Platform = z.strictObject({
       "Values for the `variable` blocks of the files in `jobs/`, by job: `{prometheus: {memory: 4096}}`.",
     ),
   nomadTokenSecret: SecretName.optional().describe(
-    "Name or full ARN of the secret with the [Nomad token that submits the platform's jobs](../tasks/platform-attach.md). Without it, Drover's usual token is used. A new cluster sets it up itself.",
+    "Name or full ARN of the secret with the [Nomad token that submits the platform's jobs](../tasks/platform.md#an-existing-cluster). Without it, Drover's usual token is used. A new cluster sets it up itself.",
   ),
   clientSecurityGroupIds: z
     .array(z.string().startsWith("sg-"))

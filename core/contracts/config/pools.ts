@@ -13,7 +13,7 @@ export const ImageId = z
   .regex(/^ami-[0-9a-f]+$/, "must be the id of an AMI")
   .optional()
   .describe(
-    "Pins the AMI, which has to be based on Amazon Linux 2023. Without it, each deployment takes [the newest](../getting-started/cluster.md#machine-images).",
+    "Pins the AMI, which has to be based on Amazon Linux 2023. Without it, each deployment takes [the newest](../tasks/cluster.md#machine-images).",
   );
 
 export const Image = z
@@ -116,14 +116,14 @@ const Fields = z.strictObject({
     "Its node pool in Nomad, if that is not its name. Several pools can share one. Jobs run in `default` unless they name another.",
   ),
   nomadDatacenter: Datacenter.optional().describe(
-    "Its [datacenter](../getting-started/bring-your-jobs.md#datacenters), if that is not the cluster's.",
+    "Its [datacenter](../tasks/bring-your-jobs.md#datacenters), if that is not the cluster's.",
   ),
   hostNetworks: HostNetworks.optional().describe(
-    "The [host networks](../getting-started/bring-your-jobs.md#host-networks) that the ports of jobs name, each with its address: `{private: vpc, local: loopback}`.",
+    "The [host networks](../tasks/bring-your-jobs.md#host-networks) that the ports of jobs name, each with its address: `{private: vpc, local: loopback}`.",
   ),
   nodeClass: z.string().min(1).optional().describe("Nomad's `node_class` of the clients."),
   meta: Meta.optional().describe(
-    "Nomad's `meta` of the clients, for [the constraints of jobs](../getting-started/bring-your-jobs.md#node-meta): `{tier: web}`.",
+    "Nomad's `meta` of the clients, for [the constraints of jobs](../tasks/bring-your-jobs.md#node-meta): `{tier: web}`.",
   ),
   instanceTypes: z
     .array(InstanceType)
@@ -164,13 +164,11 @@ const Fields = z.strictObject({
   zonalShift: z
     .boolean()
     .optional()
-    .describe(
-      "`true`: the group accepts a [zonal shift](../tasks/leave-a-zone.md#start-a-zonal-shift).",
-    ),
+    .describe("`true`: the group accepts a [zonal shift](../tasks/zones.md#leave-a-sick-zone)."),
   minSize: z.number().int().min(0).max(10_000).describe("The fewest instances."),
   maxSize: z.number().int().min(1).max(10_000).describe("The most instances."),
   scaling: Scaling.optional().describe(
-    "[Target tracking](../getting-started/cluster.md#scaling). Without it or `capacity`, you or the Nomad autoscaler set the size.",
+    "[Target tracking](../tasks/cluster.md#scaling). Without it or `capacity`, you or the Nomad autoscaler set the size.",
   ),
   spotPercent: z
     .number()

@@ -77,13 +77,13 @@ const Published = CommonFields.extend({
     error: "must be a name, or the whole ARN, with the hyphen and six characters at its end",
   }).describe("Name or full ARN of the secret that holds the value."),
   make: CreatedSecret.optional().describe(
-    "Lets [the stack create the secret](../reference/rotation-rules.md#secrets-that-the-stack-creates). Without this section it must exist.",
+    "Lets [the stack create the secret](../tasks/rotate.md#secrets-that-the-stack-creates). Without this section it must exist.",
   ),
   startedBy: z
     .enum(ROTATION_STARTERS)
     .default("secrets-manager")
     .describe(
-      "Who [starts it](../reference/rotation-rules.md#schedules); `schedule` is Drover's own check.",
+      "Who [starts it](../concepts/how-rotations-work.md#schedules); `schedule` is Drover's own check.",
     ),
   window: RotationWindow.optional().describe(
     "When Secrets Manager may start it. Without this section, at any time.",
@@ -124,7 +124,7 @@ const LIFETIME =
 
 const VaultFields = Published.extend({
   server: VaultConfig.optional().describe(
-    "[Another Vault or OpenBao](../reference/rotation-rules.md#another-vault). Without it, that of the section `vault`.",
+    "[Another Vault or OpenBao](../tasks/rotate.md#what-drover-needs-of-the-servers). Without it, that of the section `vault`.",
   ),
 });
 
@@ -149,7 +149,7 @@ const VaultSecretId = VaultFields.extend({
   role: Text.describe("The AppRole role."),
   ttlSeconds: Lifetime.optional().describe(`${LIFETIME} Without it, that of the role.`),
   wrapped: Wrapped.optional().describe(
-    "Machines that get it [in wrappings](../reference/rotation-rules.md#secret-ids-in-wrappings), beside the secret.",
+    "Machines that get it [in wrappings](../tasks/rotate.md#secret-ids-in-wrappings), beside the secret.",
   ),
 });
 
@@ -159,9 +159,7 @@ const HostName = z.string().max(253).regex(HOST_NAME, "must be a host name in lo
 const VaultCertificate = VaultFields.extend({
   kind: z
     .literal("vault-certificate")
-    .describe(
-      "A [certificate](../tasks/rotate-certificates.md#certificates) of a PKI secrets engine of Vault.",
-    ),
+    .describe("A [certificate](../tasks/rotate.md#certificates) of a PKI secrets engine of Vault."),
   mount: Text.default("pki").describe("Where the engine is."),
   // Each certificate carries a URI SAN that names its rotation.
   role: Text.describe("Its role, which needs `allowed_uri_sans: drover://*`."),
@@ -177,7 +175,7 @@ const VaultCertificate = VaultFields.extend({
 const VaultCa = VaultFields.extend({
   kind: z
     .literal("vault-ca")
-    .describe("[The CA](../tasks/rotate-certificates.md#the-ca) of a PKI secrets engine."),
+    .describe("[The CA](../tasks/rotate.md#the-ca) of a PKI secrets engine."),
   mount: VaultCertificate.shape.mount,
   commonName: Text.max(64).describe("Its name, such as `Nomad agents`."),
   ttlSeconds: Lifetime.describe("Its lifetime, at least three times `everySeconds`."),

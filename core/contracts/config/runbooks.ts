@@ -16,7 +16,7 @@ const Trigger = z.strictObject({
     .record(z.string(), z.unknown())
     .refine((pattern) => "source" in pattern, "must name a source")
     .describe("EventBridge's pattern for the event. It has to name a `source`."),
-  run: Text.describe("The [runbook](../reference/runbook-list.md), such as `Replace Nodes`."),
+  run: Text.describe("The [runbook](runbook-list.md), such as `Replace Nodes`."),
   // `triggerErrors` validates these fields before a deployment.
   with: z
     .record(z.string(), z.unknown())
@@ -33,7 +33,7 @@ export const Triggers = z
     error: "two have the same name",
   })
   .default([])
-  .describe("[Events that start a runbook](../tasks/runbook-triggers.md#from-any-other-event).");
+  .describe("[Events that start a runbook](../tasks/runbooks.md#from-any-other-event).");
 
 /** A placeholder for the operators' role, until the user names the real role. It deploys, but synthesis warns about it. */
 export function placeholderOperator(account: string): string {

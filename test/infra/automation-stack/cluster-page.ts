@@ -8,10 +8,10 @@ import { summarize } from "../../../cli/deploy/summary.ts";
 import { REPOSITORY } from "../../helpers/samples.ts";
 import { EXAMPLES, type Example } from "./examples.ts";
 
-const PAGE = join(REPOSITORY, "docs/getting-started/cluster.md");
+const PAGE = join(REPOSITORY, "docs/tasks/cluster.md");
 
 // `npx vitest run test/infra/automation-stack.test.ts -u` writes them anew.
-it("the diagram and the costs in docs/getting-started/cluster.md are those of the examples", async () => {
+it("the diagram and the costs in docs/tasks/cluster.md are those of the examples", async () => {
   const parts: Record<string, string> = {
     diagram: diagramOf(EXAMPLES.production),
     costs: costs(),

@@ -1,4 +1,4 @@
-// The constructs in somebody else's app, as docs/getting-started/constructs.md describes them.
+// The constructs in somebody else's app, as docs/tasks/constructs.md describes them.
 import { globSync, readFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { join } from "node:path";

@@ -25,7 +25,7 @@ const SERVER = `
 /** One request a second fails, and one takes 400 ms. */
 const EACH_SECOND = ["/fail", "/slow", ...Array(8).fill("/")];
 
-/** docs/tasks/charts.md: the numbers of a job under a known load, from the real Nomad, Traefik and Prometheus. */
+/** docs/tasks/console.md#charts: the numbers of a job under a known load, from the real Nomad, Traefik and Prometheus. */
 export function charts() {
   afterAll(async () => {
     await run("nomad", "job", "stop", "-purge", "-detach", ID);

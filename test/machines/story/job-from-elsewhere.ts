@@ -2,7 +2,7 @@ import { expect } from "vitest";
 import { allocationOf, api, on, run, until } from "./cluster.ts";
 import { request, step } from "./requests.ts";
 
-/** docs/getting-started/bring-your-jobs.md, with notes.nomad.hcl. */
+/** docs/tasks/bring-your-jobs.md, with notes.nomad.hcl. */
 export function jobFromElsewhere() {
   step("it is placed, and Traefik routes to its service in Nomad", async () => {
     await run("nomad", "job", "run", "test/machines/story/notes.nomad.hcl");
