@@ -188,12 +188,3 @@ export type CoreFunction = {
 export const CORE_FUNCTIONS: readonly CoreFunction[] = FUNCTION_NAMES.filter(
   (name): name is CoreFunction => !["cluster", "platform"].includes(FUNCTIONS[name].section),
 );
-
-/**
- * Whether an alarm belongs to this deployment. The prefix alone is not enough: the alarms of `prod-eu` also begin with
- * `prod-`.
- */
-export function isAlarmOf(deployment: string, alarmName: string): boolean {
-  if (alarmName === `${deployment}-ingress-down`) return true;
-  return FUNCTION_NAMES.some((part) => alarmName.startsWith(`${deployment}-${part}-`));
-}

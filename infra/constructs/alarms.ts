@@ -12,6 +12,7 @@ import { PolicyStatement, ServicePrincipal } from "aws-cdk-lib/aws-iam";
 import { type ITopic, Topic } from "aws-cdk-lib/aws-sns";
 import { EmailSubscription } from "aws-cdk-lib/aws-sns-subscriptions";
 import { Construct } from "constructs";
+import { severityOf } from "../../core/contracts/alarms.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
 import type { FunctionName } from "../../core/contracts/functions.ts";
 import { alarmTopicName, METRICS_NAMESPACE } from "../../core/contracts/names.ts";
@@ -87,7 +88,7 @@ export class FunctionAlarms extends Construct {
   }
 }
 
-interface AlarmDefinition extends Pick<AlarmEntry, "severity" | "means" | "commands"> {
+interface AlarmDefinition extends Pick<AlarmEntry, "means" | "commands"> {
   /** Its heading in docs/alarms.md. */
   readonly heading: string;
   readonly alarmName: string;
@@ -100,9 +101,9 @@ export function addAlarm(
   scope: Construct,
   id: string,
   { topic, tellsOk = true, urgentTopic, runbook }: AlarmDestinations,
-  { severity, means, commands, heading, alarmName, metric, limit }: AlarmDefinition,
+  { means, commands, heading, alarmName, metric, limit }: AlarmDefinition,
 ): void {
-  const isUrgent = severity === "urgent";
+  const isUrgent = severityOf(heading) === "urgent";
   const run = commands.map((command) => `"${command}"`).join(" and ");
   const alarmDescription = `${isUrgent ? "Urgent" : "Routine"}. ${means} Run ${run}. What to do: ${runbook}#${heading}`;
   const alarm = new Alarm(scope, id, { alarmName, alarmDescription, metric, ...limit });

@@ -168,7 +168,6 @@ export class Ingress extends Construct {
       statistic: "Maximum",
     });
     addAlarm(this, "Down", alarms, {
-      severity: "urgent",
       means: "The load balancer has no healthy Traefik.",
       commands: ["drover jobs"],
       heading: "ingress-down",

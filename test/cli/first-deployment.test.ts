@@ -221,7 +221,7 @@ it("the file of drover init has no mail sent for a new alarm, and a pager still 
     const choice = alarmChoice(stack, shop(set({ alarms: { ...alarms, urgentTopicArn } })));
     const metric = new Metric({ namespace: "n", metricName: "m" });
     const limit = { threshold: 1, evaluationPeriods: 1 };
-    addAlarm(stack, "Alarm", choice, { severity: "urgent", commands: [], metric, limit });
+    addAlarm(stack, "Alarm", choice, { heading: "service-down", commands: [], metric, limit });
     const [alarm] = Object.values(
       Template.fromStack(stack).findResources("AWS::CloudWatch::Alarm"),
     );

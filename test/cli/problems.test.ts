@@ -11,6 +11,7 @@ import { WATCH_ITEM } from "../../core/contracts/stored/table.ts";
 import { DEFAULT_LOCAL_CONFIG } from "../../local/stack/config.ts";
 import { startLocalStack } from "../../local/stack/stack.ts";
 import { describeNodes } from "../../views/node-states.ts";
+import { alarmProblems } from "../../views/problems/deployment.ts";
 import { readOnlyCluster } from "../../views/sources/watch.ts";
 import { reply, startScriptedServer } from "../helpers/scripted-server.ts";
 import { until } from "../helpers/wait.ts";
@@ -139,3 +140,16 @@ it.each([1, 3, 6, 40])(
     );
   },
 );
+
+it("an alarm's severity and page follow from its name, whatever its description says", () => {
+  const value = ["group-short", "service-down"].map((kind) => ({
+    AlarmName: `shop-sweep-${kind}`,
+    AlarmDescription: "Reworded.",
+  }));
+  expect([
+    ...alarmProblems({ config: { name: "shop" }, sources: { alarms: { value } } }),
+  ]).toMatchObject([
+    { tone: "warn", command: "drover docs alarms group-short" },
+    { tone: "bad", command: "drover docs alarms service-down" },
+  ]);
+});

@@ -1,9 +1,11 @@
 // `npx vitest run test/contracts/monitoring-page.test.ts -u` writes the tables of metrics and alarms anew.
+
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { Metric, type MetricOptions } from "aws-cdk-lib/aws-cloudwatch";
 import { expect, it } from "vitest";
 import { parse } from "yaml";
+import { severityOf } from "../../core/contracts/alarms.ts";
 import { FUNCTION_NAMES } from "../../core/contracts/functions.ts";
 import { METRICS } from "../../core/contracts/names.ts";
 import type { AlarmEntry, MetricSource } from "../../infra/constructs/alarm-table/entry.ts";
@@ -83,12 +85,12 @@ it(`the alarms in ${ALARMS_PAGE} are those of the code`, async () => {
 });
 
 function rowOf([name, entry]: [string, AlarmEntry]): string[] {
-  const { metric, severity, of, isNeeded, withinMinutes = 1 } = entry;
+  const { metric, of, isNeeded, withinMinutes = 1 } = entry;
   const measured = typeof metric === "function" ? (metric(SOURCE) as Metric) : undefined;
   const functions = of.length === FUNCTION_NAMES.length ? "all" : of.join(", ");
   return [
     linkTo(name),
-    severity,
+    severityOf(name),
     measured ? `\`${measured.metricName}\` of ${measured.namespace}` : `\`${metric}\``,
     conditionOf(entry, measured?.period.toMinutes() ?? withinMinutes),
     isNeeded ? `${functions} †` : functions,

@@ -1,3 +1,4 @@
+import { kindOfAlarm, severityOf } from "../../core/contracts/alarms.ts";
 import { modeOf } from "../../core/contracts/stored/mode.ts";
 import { counted, quoted } from "../../core/contracts/util/text.ts";
 import { rotationRow } from "../rotations.ts";
@@ -6,18 +7,17 @@ import type { Cluster } from "../sources/watch.ts";
 import { describeOverdueSweep, sweepProblems } from "../sweep.ts";
 import { errorsOf, type Problem } from "./problem.ts";
 
-/**
- * The alarms in the state ALARM. An alarm's description begins with its severity, and ends with a link to a heading of the manual.
- */
-export function* alarmProblems({ sources }: Cluster): Iterable<Problem> {
+/** The alarms in the state ALARM. */
+export function* alarmProblems({ config, sources }: Cluster): Iterable<Problem> {
   for (const alarm of sources.alarms.value ?? []) {
     const { AlarmName: id = "", AlarmDescription: why = "" } = alarm;
+    const kind = kindOfAlarm(config.name, id) ?? "";
     yield {
       code: "alarm",
-      tone: why.startsWith("Routine.") ? "warn" : "bad",
+      tone: severityOf(kind) === "routine" ? "warn" : "bad",
       title: `Alarm ${id} is firing`,
       why: why.replace(/ Run ".*/s, ""),
-      command: `drover docs alarms ${/#([a-z-]+)$/.exec(why)?.[1] ?? ""}`.trim(),
+      command: `drover docs alarms ${kind}`,
       since: alarm.StateTransitionedTimestamp,
       subject: { kind: "alarms", id },
     };

@@ -13,9 +13,9 @@ import {
 import type { ServerKind, Variables } from "../../core/clients/http/variables.ts";
 import { readRaft } from "../../core/clients/raft.ts";
 import { instanceOf } from "../../core/cluster/identity.ts";
+import { kindOfAlarm } from "../../core/contracts/alarms.ts";
 import { serversGroup } from "../../core/contracts/config/cluster.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
-import { isAlarmOf } from "../../core/contracts/functions.ts";
 import { GroupName, NodeId } from "../../core/contracts/ids.ts";
 import type { NodeItem } from "../../core/contracts/stored/node-item.ts";
 import type { SweepReport } from "../../core/contracts/stored/table.ts";
@@ -172,7 +172,7 @@ export function watchCluster(deployment: Deployment) {
     );
     return (await Array.fromAsync(pages))
       .flatMap(({ MetricAlarms = [] }) => MetricAlarms)
-      .filter(({ AlarmName = "" }) => isAlarmOf(config.name, AlarmName));
+      .filter(({ AlarmName = "" }) => kindOfAlarm(config.name, AlarmName));
   }
 
   const sources = {

@@ -6,7 +6,6 @@ const ROTATIONS = "drover rotations";
 /** Certificates and rotations. */
 export const CREDENTIAL_ALARMS = {
   "certificate-expiring": {
-    severity: "routine",
     of: ["issue-certificates"],
     metric: METRICS.certificateExpiring,
     withinMinutes: 5,
@@ -15,7 +14,6 @@ export const CREDENTIAL_ALARMS = {
     commands: ["journalctl --unit drover-certificate"],
   },
   "certificate-request-failed": {
-    severity: "routine",
     of: ["issue-certificates"],
     metric: METRICS.certificateRequestFailed,
     ...OUTAGE,
@@ -24,7 +22,6 @@ export const CREDENTIAL_ALARMS = {
     commands: [CHECKS],
   },
   "ca-expiring": {
-    severity: "routine",
     of: ["issue-certificates"],
     metric: METRICS.caExpiring,
     withinMinutes: 5,
@@ -32,7 +29,6 @@ export const CREDENTIAL_ALARMS = {
     commands: ["openssl x509 -noout -enddate -in /etc/nomad.d/tls/ca.pem"],
   },
   "certificates-unchecked": {
-    severity: "routine",
     of: ["issue-certificates"],
     metric: METRICS.certificateCheckSeconds,
     silentMinutes: 10,
@@ -40,14 +36,12 @@ export const CREDENTIAL_ALARMS = {
     commands: [CHECKS],
   },
   "rotation-taken-back": {
-    severity: "routine",
     of: ["rotate-tokens"],
     metric: METRICS.rotationTakenBack,
     means: "A new credential could not be used: Drover has revoked it and kept the former one.",
     commands: [ROTATIONS],
   },
   "credential-expiring": {
-    severity: "routine",
     of: ["rotate-tokens"],
     metric: METRICS.rotationExpiring,
     ...IN_A_LOOK,
@@ -55,7 +49,6 @@ export const CREDENTIAL_ALARMS = {
     commands: [ROTATIONS],
   },
   "replaced-credential-still-used": {
-    severity: "routine",
     of: ["rotate-tokens"],
     metric: METRICS.rotationStillUsed,
     ...IN_A_LOOK,
@@ -63,7 +56,6 @@ export const CREDENTIAL_ALARMS = {
     commands: [ROTATIONS],
   },
   "rotation-held-up": {
-    severity: "routine",
     of: ["rotate-tokens"],
     metric: METRICS.rotationHeldUp,
     ...OUTAGE,
@@ -71,7 +63,6 @@ export const CREDENTIAL_ALARMS = {
     commands: [ROTATIONS],
   },
   "rotation-unwatched": {
-    severity: "routine",
     of: ["rotate-tokens"],
     metric: METRICS.rotationUnwatched,
     // An outage of the servers has its own alarms, and a restore ends it sooner.
@@ -82,7 +73,6 @@ export const CREDENTIAL_ALARMS = {
     commands: [ROTATIONS],
   },
   "rotation-stranded": {
-    severity: "routine",
     of: ["rotate-tokens"],
     metric: METRICS.rotationStranded,
     ...IN_A_LOOK,
@@ -90,7 +80,6 @@ export const CREDENTIAL_ALARMS = {
     commands: [ROTATIONS],
   },
   "rotation-undone": {
-    severity: "routine",
     of: ["rotate-tokens"],
     metric: METRICS.rotationUndone,
     ...IN_A_LOOK,
@@ -98,7 +87,6 @@ export const CREDENTIAL_ALARMS = {
     commands: [ROTATIONS],
   },
   "rotation-look-not-running": {
-    severity: "routine",
     of: ["rotate-tokens"],
     metric: METRICS.rotationLookSeconds,
     silentMinutes: 3 * LOOK,

@@ -12,16 +12,9 @@ export interface MetricSource {
   readonly function: IFunction;
 }
 
-/**
- * An alarm is urgent if waiting for the next working day risks an outage, or if it may mean a break-in. A fault that
- * does harm only through another fault, which has an urgent alarm of its own, is routine.
- */
-export type Severity = "urgent" | "routine";
-
 export type AlarmTable = Readonly<Record<string, AlarmEntry>>;
 
 export interface AlarmEntry {
-  readonly severity: Severity;
   /** The functions that write the metric. */
   readonly of: readonly FunctionName[];
   /** @default every deployment with one of these functions has the alarm */

@@ -9,7 +9,6 @@ const period = Duration.minutes(1);
 /** Drover's own functions, and the systems that they call. */
 export const FUNCTION_ALARMS = {
   "dlq-not-empty": {
-    severity: "routine",
     of: FUNCTION_NAMES,
     metric: ({ work }: MetricSource) =>
       work.deadLetterQueue.metricApproximateNumberOfMessagesVisible({
@@ -20,7 +19,6 @@ export const FUNCTION_ALARMS = {
     commands: [IN_WORK, CHECKS],
   },
   "oldest-message": {
-    severity: "routine",
     of: FUNCTION_NAMES,
     metric: ({ work }: MetricSource) => work.queue.metricApproximateAgeOfOldestMessage({ period }),
     // A minute after a tick with the longest delay has become due, nobody is fetching messages.
@@ -30,7 +28,6 @@ export const FUNCTION_ALARMS = {
     commands: [IN_WORK, CHECKS],
   },
   errors: {
-    severity: "routine",
     of: FUNCTION_NAMES,
     metric: ({ function: lambda }: MetricSource) => lambda.metricErrors({ period }),
     minutesOfFive: 2,
@@ -38,7 +35,6 @@ export const FUNCTION_ALARMS = {
     commands: [IN_WORK],
   },
   throttles: {
-    severity: "routine",
     of: FUNCTION_NAMES,
     metric: ({ function: lambda }: MetricSource) => lambda.metricThrottles({ period }),
     minutesOfFive: 3,
@@ -46,14 +42,12 @@ export const FUNCTION_ALARMS = {
     commands: [IN_WORK],
   },
   "aws-refused": {
-    severity: "routine",
     of: [...ALL_FLOWS, "scale-pools"],
     metric: METRICS.awsRefused,
     means: "AWS refuses one of Drover's calls.",
     commands: [IN_WORK],
   },
   "unreadable-item": {
-    severity: "routine",
     // In the other functions the message fails, and ends as a dead letter.
     of: [...ALL_FLOWS, "sweep", "rotate-tokens", "run-runbook", "scale-pools"],
     metric: METRICS.unreadableItem,
@@ -63,14 +57,12 @@ export const FUNCTION_ALARMS = {
     commands: [CHECKS],
   },
   "outcome-untold": {
-    severity: "routine",
     of: FLOW_NAMES,
     metric: METRICS.outcomeUntold,
     means: "Drover could not report how an operation on a node ended.",
     commands: [ALL_ENDED],
   },
   "nomad-unavailable": {
-    severity: "urgent",
     of: FLOW_NAMES,
     metric: METRICS.nomadUnavailable,
     ...OUTAGE,
@@ -78,14 +70,12 @@ export const FUNCTION_ALARMS = {
     commands: [IN_WORK],
   },
   "nomad-token-too-narrow": {
-    severity: "routine",
     of: ["drain-client"],
     metric: METRICS.nomadTokenTooNarrow,
     means: "Drover's Nomad token may not read all allocations.",
     commands: [IN_WORK],
   },
   "consul-unavailable": {
-    severity: "urgent",
     of: FLOW_NAMES,
     metric: METRICS.consulUnavailable,
     ...OUTAGE,
@@ -93,7 +83,6 @@ export const FUNCTION_ALARMS = {
     commands: [IN_WORK],
   },
   "vault-unavailable": {
-    severity: "urgent",
     of: FLOW_NAMES,
     metric: METRICS.vaultUnavailable,
     ...OUTAGE,
@@ -101,7 +90,6 @@ export const FUNCTION_ALARMS = {
     commands: [IN_WORK],
   },
   "sweep-source-unread": {
-    severity: "urgent",
     of: ["sweep"],
     metric: METRICS.sweepBlind,
     ...OUTAGE,
@@ -109,7 +97,6 @@ export const FUNCTION_ALARMS = {
     commands: [CHECKS],
   },
   "sweep-not-running": {
-    severity: "urgent",
     of: ["sweep"],
     metric: METRICS.sweepSeconds,
     silentMinutes: 5,
@@ -117,7 +104,6 @@ export const FUNCTION_ALARMS = {
     commands: [CHECKS],
   },
   "notification-unsent": {
-    severity: "routine",
     of: ["notify"],
     metric: METRICS.notificationUnsent,
     ...OUTAGE,

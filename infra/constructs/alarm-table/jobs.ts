@@ -4,7 +4,6 @@ import { type AlarmTable, IN_WORK, OUTAGE } from "./entry.ts";
 /** Users' jobs, and those of the platform. */
 export const JOB_ALARMS = {
   "service-down": {
-    severity: "urgent",
     of: ["sweep"],
     metric: METRICS.servicesDown,
     // It stays on when a sweep is late, and while failing checks pass for a moment.
@@ -14,7 +13,6 @@ export const JOB_ALARMS = {
   },
   // Pagers hear only of a change of state, so `service-down` can't announce a second job.
   "new-service-outage": {
-    severity: "urgent",
     of: ["sweep"],
     metric: METRICS.newServiceOutages,
     means:
@@ -22,7 +20,6 @@ export const JOB_ALARMS = {
     commands: [IN_WORK],
   },
   "job-waiting": {
-    severity: "routine",
     of: ["scale-pools"],
     metric: METRICS.jobWaitSeconds,
     statistic: "Maximum",
@@ -31,7 +28,6 @@ export const JOB_ALARMS = {
     commands: [IN_WORK],
   },
   "platform-job-failing": {
-    severity: "routine",
     of: ["submit-jobs"],
     metric: METRICS.jobFailing,
     withinMinutes: 5,
@@ -40,7 +36,6 @@ export const JOB_ALARMS = {
     commands: ["drover jobs"],
   },
   "signing-keys-not-published": {
-    severity: "routine",
     of: ["submit-jobs"],
     metric: METRICS.keysNotPublished,
     ...OUTAGE,
@@ -49,7 +44,6 @@ export const JOB_ALARMS = {
     commands: ["nomad operator api /.well-known/openid-configuration"],
   },
   "platform-job-changed": {
-    severity: "routine",
     of: ["submit-jobs"],
     metric: METRICS.jobChanged,
     means: "An operator has changed a job of the platform, so Drover no longer updates it.",

@@ -13,35 +13,30 @@ const OF_KEPT_VOLUMES = {
 /** Clients: their joins, drains, repairs and groups. */
 export const NODE_ALARMS = {
   "left-behind": {
-    severity: "routine",
     of: ["drain-client", "join-client", "register-node", "drain-server"],
     metric: METRICS.leftBehind,
     means: "Drover could not remove everything that belonged to a node that is gone.",
     commands: [ALL_ENDED],
   },
   "drain-deadline-passed": {
-    severity: "routine",
     of: ["drain-client"],
     metric: METRICS.deadlinePassed,
     means: "The deadline of a drain passed before the node was empty.",
     commands: [IN_WORK, ENDED],
   },
   "ending-undrained": {
-    severity: "urgent",
     of: ["drain-client"],
     metric: METRICS.endingUndrained,
     means: "Instances will soon end with tasks on them, since Drover can't use Nomad.",
     commands: [IN_WORK],
   },
   "hook-lost": {
-    severity: "routine",
     of: ["drain-client", "join-client"],
     metric: METRICS.hookLost,
     means: "A lifecycle hook ended before Drover completed it.",
     commands: [IN_WORK, ALL_ENDED],
   },
   "join-abandoned": {
-    severity: "routine",
     of: ["join-client", "join-server"],
     metric: METRICS.joinAbandoned,
     // Auto Scaling replaces one that fails, and a trial takes a bad image back within two launches.
@@ -52,7 +47,6 @@ export const NODE_ALARMS = {
     commands: [IN_WORK, ENDED],
   },
   "join-breaker-open": {
-    severity: "urgent",
     of: ["join-client"],
     metric: METRICS.joinBreakerOpen,
     // It stays on while the next launch is tried.
@@ -62,7 +56,6 @@ export const NODE_ALARMS = {
     commands: [IN_WORK, ENDED],
   },
   "volume-not-mounted": {
-    severity: "urgent",
     of: ["join-client"],
     isNeeded: hasKeptVolumes,
     metric: METRICS.keptVolumeFailed,
@@ -74,37 +67,31 @@ export const NODE_ALARMS = {
   },
   "volume-filling": {
     ...OF_KEPT_VOLUMES,
-    severity: "routine",
     metric: METRICS.volumeFilling,
     means: "A kept volume is filling up, or its usage can't be read.",
   },
   "volume-full": {
     ...OF_KEPT_VOLUMES,
-    severity: "urgent",
     metric: METRICS.volumeFull,
     means: "A kept volume is nearly full, so writes are about to fail.",
   },
   "volume-unusable": {
     ...OF_KEPT_VOLUMES,
-    severity: "urgent",
     metric: METRICS.volumeUnusable,
     means: "A kept volume's file system has failed, or a dynamic host volume hides it.",
   },
   "volume-backup-too-old": {
     ...OF_KEPT_VOLUMES,
-    severity: "routine",
     metric: METRICS.volumeBackupTooOld,
     means: "The backups of a kept volume are overdue.",
   },
   "introduction-intercepted": {
-    severity: "urgent",
     of: ["join-client"],
     metric: METRICS.introductionIntercepted,
     means: "Somebody else may have taken the Vault secret id of a new instance.",
     commands: [IN_WORK, ENDED],
   },
   "repair-blocked": {
-    severity: "urgent",
     of: ["heal-node"],
     metric: METRICS.repairBlocked,
     // It stays on from one healing of the node to the next, which waits for the tolerance again.
@@ -113,7 +100,6 @@ export const NODE_ALARMS = {
     commands: [IN_WORK],
   },
   "work-held-off": {
-    severity: "routine",
     of: [...FLOW_NAMES, "drain-server", "run-runbook", "scale-pools"],
     metric: METRICS.heldOff,
     means:
@@ -121,7 +107,6 @@ export const NODE_ALARMS = {
     commands: [ENDED],
   },
   "heal-breaker-open": {
-    severity: "urgent",
     of: ["drain-client", "heal-node", "drain-server"],
     metric: METRICS.healBreakerOpen,
     ...OUTAGE,
@@ -129,42 +114,36 @@ export const NODE_ALARMS = {
     commands: [IN_WORK],
   },
   "job-fills-disks": {
-    severity: "urgent",
     of: ["heal-node"],
     metric: METRICS.jobFillsDisks,
     means: "One job has filled the disks of two nodes. The node's history names the job.",
     commands: [IN_WORK],
   },
   "instance-retained": {
-    severity: "routine",
     of: ["drain-client"],
     metric: METRICS.retained,
     means: "Auto Scaling retains an instance, which costs money and runs no jobs.",
     commands: [ENDED],
   },
   "drained-in-service": {
-    severity: "routine",
     of: ["drain-client"],
     metric: METRICS.leftOver,
     means: "A node was drained, but its instance is still in service.",
     commands: [ENDED],
   },
   "health-event-without-instances": {
-    severity: "routine",
     of: ["drain-client"],
     metric: METRICS.healthWithoutInstances,
     means: "AWS Health announces a change but names no instance.",
     commands: [IN_WORK],
   },
   "instance-refresh-failed": {
-    severity: "routine",
     of: ["sweep"],
     metric: METRICS.refreshFailed,
     means: "An instance refresh failed or was rolled back.",
     commands: [ENDED],
   },
   "group-short": {
-    severity: "routine",
     of: ["sweep"],
     metric: METRICS.groupShort,
     // It stays on when a sweep is late.
@@ -174,7 +153,6 @@ export const NODE_ALARMS = {
     commands: ["drover nodes"],
   },
   "setup-failing": {
-    severity: "urgent",
     of: ["sweep"],
     isNeeded: (config) => setupsOf(config).size > 0,
     metric: METRICS.setupFailing,
@@ -183,7 +161,6 @@ export const NODE_ALARMS = {
     commands: [IN_WORK],
   },
   "node-left-pool": {
-    severity: "urgent",
     of: ["sweep"],
     metric: METRICS.nodeLeftPool,
     withinMinutes: 5,

@@ -16,14 +16,12 @@ const OF_PATCHING = {
 /** Images, and the age of machines and programs. */
 export const PATCHING_ALARMS = {
   "image-rejected": {
-    severity: "routine",
     ...OF_PATCHING,
     metric: METRICS.imageRejected,
     means:
       "Drover does not use the newest image: a machine from it did not come up, or it is not available from image.owners.",
   },
   "image-too-old": {
-    severity: "routine",
     ...OF_PATCHING,
     // The sweep watches the groups of a cluster that have no `patching`.
     of: ["run-runbook", "sweep"],
@@ -34,7 +32,6 @@ export const PATCHING_ALARMS = {
     commands: [...OF_PATCHING.commands, CHECKS],
   },
   "software-too-old": {
-    severity: "routine",
     of: ["sweep"],
     metric: METRICS.softwareTooOld,
     ...IN_A_LOOK,
@@ -42,14 +39,12 @@ export const PATCHING_ALARMS = {
     commands: [CHECKS],
   },
   "patching-overdue": {
-    severity: "routine",
     ...OF_PATCHING,
     metric: METRICS.patchingOverdue,
     means:
       "A machine has passed its maximum age, and Drover has not replaced it. The outcome of the group's last run names the job that blocks it, and the rule that would allow it.",
   },
   "image-build-failed": {
-    severity: "routine",
     of: ["run-runbook"],
     isNeeded: ({ cluster }: Config) => cluster?.images !== undefined,
     metric: ({ deployment }: MetricSource) =>

@@ -7,7 +7,6 @@ import { type AlarmTable, CHECKS, ENDED, IN_WORK, type MetricSource, OUTAGE } fr
 /** Servers and their snapshots. */
 export const SERVER_ALARMS = {
   "servers-without-leader": {
-    severity: "urgent",
     of: ["drain-server"],
     metric: METRICS.serversWithoutLeader,
     ...OUTAGE,
@@ -16,7 +15,6 @@ export const SERVER_ALARMS = {
     commands: [IN_WORK, CHECKS],
   },
   "servers-degraded": {
-    severity: "urgent",
     of: ["drain-server"],
     metric: METRICS.serversDegraded,
     // A lost server is usually replaced in less time.
@@ -26,7 +24,6 @@ export const SERVER_ALARMS = {
     commands: [IN_WORK, ENDED],
   },
   "server-held-up": {
-    severity: "routine",
     of: SERVER_FLOWS,
     metric: METRICS.serverHeldUp,
     withinMinutes: 5,
@@ -34,7 +31,6 @@ export const SERVER_ALARMS = {
     commands: [IN_WORK],
   },
   "raft-voter-without-instance": {
-    severity: "urgent",
     of: ["sweep"],
     metric: METRICS.voterWithoutInstance,
     // It stays on when a sweep is late.
@@ -43,7 +39,6 @@ export const SERVER_ALARMS = {
     commands: ["nomad operator raft list-peers"],
   },
   "start-held-up": {
-    severity: "urgent",
     of: ["first-start"],
     metric: METRICS.startHeldUp,
     withinMinutes: 5,
@@ -51,7 +46,6 @@ export const SERVER_ALARMS = {
     commands: [IN_WORK],
   },
   "snapshot-too-old": {
-    severity: "routine",
     of: ["snapshot-servers"],
     metric: METRICS.snapshotSeconds,
     silentMinutes: 50,
@@ -59,7 +53,6 @@ export const SERVER_ALARMS = {
     commands: ["drover restore --list"],
   },
   "restore-test-failed": {
-    severity: "routine",
     of: ["snapshot-servers"],
     metric: ({ deployment }: MetricSource) =>
       new Metric({
@@ -73,7 +66,6 @@ export const SERVER_ALARMS = {
     commands: ["drover restore --list"],
   },
   "restore-test-not-started": {
-    severity: "routine",
     of: ["snapshot-servers"],
     metric: ({ deployment }: MetricSource) =>
       new Metric({

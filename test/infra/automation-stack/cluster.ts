@@ -3,11 +3,11 @@ import { join } from "node:path";
 import { Match, Template } from "aws-cdk-lib/assertions";
 import { describe, expect, it } from "vitest";
 import { parse } from "yaml";
+import { kindOfAlarm } from "../../../core/contracts/alarms.ts";
 import { introductionsPath } from "../../../core/contracts/config/cluster.ts";
 import { parseWritten } from "../../../core/contracts/config/index.ts";
 import { newestImageParameter } from "../../../core/contracts/config/patching.ts";
 import { parseMessage } from "../../../core/contracts/events/messages.ts";
-import { isAlarmOf } from "../../../core/contracts/functions.ts";
 import { certificatePaths } from "../../../core/contracts/stored/certificates.ts";
 import { checkPattern, matches } from "../../../local/aws/event-bridge.ts";
 import { REPOSITORY } from "../../helpers/samples.ts";
@@ -119,7 +119,7 @@ it("the console recognises every alarm of the deployment", () => {
   const { config, ofType } = EXAMPLES.production;
   const names = ofType("CloudWatch::Alarm").map(({ Properties }) => `${Properties.AlarmName}`);
   expect(names).toContain(`${config.name}-ingress-down`);
-  expect(names.filter((name) => !isAlarmOf(config.name, name))).toEqual([]);
+  expect(names.filter((name) => !kindOfAlarm(config.name, name))).toEqual([]);
 });
 
 it("an alarm fires when the schedule can't start the restore test", () => {

@@ -6,17 +6,13 @@ import { PolicyStatement, Role, ServicePrincipal } from "aws-cdk-lib/aws-iam";
 import { AwsSolutionsChecks } from "cdk-nag";
 import fc from "fast-check";
 import { describe, expect, expectTypeOf, it, vi } from "vitest";
+import { severityOf } from "../../../core/contracts/alarms.ts";
 import { Group } from "../../../core/contracts/config/groups.ts";
 import { LAMBDA_RUNTIME, SUPPORTED_UNTIL } from "../../../core/contracts/dates.ts";
 import { CORE_FUNCTIONS, FUNCTIONS, type FunctionName } from "../../../core/contracts/functions.ts";
 import { ENVIRONMENT, FLOW_NAMES, isServerFlow, METRICS } from "../../../core/contracts/names.ts";
 import { TIMINGS } from "../../../core/contracts/util/time.ts";
-import {
-  ALARM_NAMES,
-  ALARMS,
-  type AlarmName,
-  alarmsOf,
-} from "../../../infra/constructs/alarm-table.ts";
+import { ALARM_NAMES, type AlarmName, alarmsOf } from "../../../infra/constructs/alarm-table.ts";
 import type { AlarmChoice } from "../../../infra/constructs/alarms.ts";
 import type { EventDrivenFunctionProps } from "../../../infra/constructs/event-driven-function.ts";
 import { readEnvironment } from "../../../lambdas/runtime/compose.ts";
@@ -264,7 +260,7 @@ describe("alarms that are on", () => {
   });
 
   it.each(ALARM_NAMES)("%s has the same severity in the manual and in its description", (name) => {
-    const { severity } = ALARMS[name];
+    const severity = severityOf(name);
     expect(runbook).toContain(`## ${name}\n\nSeverity: ${severity}.\n`);
     for (const { AlarmDescription: text } of alarms)
       if (text.endsWith(`#${name}`)) expect(text).toMatch(new RegExp(`^${severity}\\. `, "i"));
