@@ -132,6 +132,7 @@ const group = block(
     constraint,
     update,
     restart,
+    reschedule: block({ max_delay: z.string() }),
     service,
     spread: block({ weight: number }, { attribute: text }),
     affinity: block({ weight: number }, { attribute: text, value: text }),

@@ -22,7 +22,7 @@ import {
 
 type DisruptionRule = DisruptionPolicy["rules"][number];
 
-const SHORTER_DRAIN = warning("Tasks have less time to stop, and can be killed.");
+export const SHORTER_DRAIN = warning("Tasks have less time to stop, and can be killed.");
 const HEALS_SOONER = warning("A node that would recover by itself is replaced sooner.");
 const HEALS_MORE = warning("Healing replaces more nodes during an outage before it stops.");
 const ABANDONS_MORE = warning("More instances are abandoned before the circuit breaker opens.");

@@ -23,6 +23,7 @@ import {
   dropped,
   each,
   ifDropped,
+  ifLower,
   together,
   under,
   ZONAL_SHIFT,
@@ -33,7 +34,7 @@ import {
   isAsLarge,
   MACHINES,
 } from "./machines.ts";
-import { POLICIES } from "./policies.ts";
+import { POLICIES, SHORTER_DRAIN } from "./policies.ts";
 import { judgeVolumes, judgeZone, sharedNameRisk } from "./volumes.ts";
 
 const NO_TERMINATION = safe("Auto Scaling terminates no instance for this change.");
@@ -189,6 +190,7 @@ export const POOLS: Rules = {
   ...under("cluster.pools.*", {
     ...POLICIES,
     ...MACHINES,
+    "drain.maxKillTimeoutSeconds": ifLower(SHORTER_DRAIN, AFTER_ROLL),
     nodePool,
     nomadDatacenter: datacenter,
     minSize,

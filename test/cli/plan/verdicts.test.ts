@@ -3,6 +3,7 @@ import { join } from "node:path";
 import { describe, expect, it } from "vitest";
 import { asWritten } from "../../../cli/plan/fields.ts";
 import { makePlan } from "../../../cli/plan/plan.ts";
+import { AFTER_ROLL } from "../../../cli/plan/rules/kinds.ts";
 import { checkWritten, readConfigFile } from "../../../core/contracts/config/file.ts";
 import { parseConfig } from "../../../core/contracts/config/index.ts";
 import { keptVolumeKey } from "../../../core/contracts/config/volumes.ts";
@@ -68,7 +69,7 @@ it.each([
 
 const UNKEPT = withKept({ zone: undefined }, { keep: undefined });
 it.each([
-  ["larger", withKept({}, { gigabytes: 80 }), "warning", "grows in place"],
+  ["larger", withKept({}, { gigabytes: 80 }), "warning", "grow in place"],
   ["smaller", withKept({}, { gigabytes: 20 }), "refused", "can't shrink"],
   ["restored", withKept({}, { fromSnapshot: "snap-1" }), "confirm", "with the data of snap-1"],
   ["renamed", withKept({}, { name: "sales" }), "confirm", "does not attach the kept volume orders"],
@@ -111,6 +112,7 @@ it("keep is refused for a volume that an instance already has", () => {
   expect(changes).toMatchObject([
     { path: "cluster.pools.orders.zone", verdict: "refused" },
     { verdict: "confirm", effect: expect.stringContaining("is not copied") },
+    { path: "cluster.pools.orders.drain.maxKillTimeoutSeconds", to: 300, ...AFTER_ROLL },
   ]);
 });
 
