@@ -1,4 +1,4 @@
-# The Nomad autoscaler, for one pool whose size nothing else sets (docs/getting-started/cluster.md#scaling). It removes only empty nodes,
+# The Nomad autoscaler, for one pool whose size nothing else sets (docs/tasks/cluster.md#scaling). It removes only empty nodes,
 # which suits batch jobs. Give it a role in Drover's configuration:
 #
 #   platform:

@@ -224,7 +224,7 @@ groups:
       softToleranceSeconds: 1800
       restartWindowSeconds: 3600
       units: [consul, nomad]
-      # Tests a node on which tasks fail (docs/tasks/probe.md).
+      # Tests a node on which tasks fail (docs/tasks/heal.md#probe-a-node).
       probeJob: { id: node-probe, namespace: drover-probe }
       verifySeconds: 180
       replace: true

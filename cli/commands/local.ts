@@ -70,7 +70,7 @@ What Drover would tell people in Slack is printed here.
         graceSeconds: 10
 
   runbooks:                             # optional
-    on: []                              # as in Drover's configuration (drover docs runbooks start-a-runbook-from-a-program)
+    on: []                              # as in Drover's configuration (drover docs runbooks)
 
 A failure is one of never-boots, no-nomad, wrong-pool, wrong-version, no-consul, consul-critical,
 introduction-intercepted.

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Keeps the certificate of this machine's agents current (docs/reference/certificates.md). It runs as root.
+# Keeps the certificate of this machine's agents current (docs/reference/machines.md#certificates). It runs as root.
 #
 #   drover-certificate        renews it if it is due, reloads agents that present another, and reports to Drover
 #   drover-certificate --new  gets a new one now, and reloads the agents
