@@ -83,9 +83,9 @@ async function drill(names: readonly Name[], given: Given, version: string): Pro
     if (!json) found.forEach(printFinding);
   };
 
-  async function runAll(signal: AbortSignal): Promise<Result[]> {
+  async function runAll(signal: AbortSignal, hasLease: boolean): Promise<Result[]> {
     for (const { name, pool } of planned) {
-      const run = new Drill(name, deployment, options, pool, signal);
+      const run = new Drill(name, deployment, { ...options, hasLease }, pool, signal);
       record(await runCheck([name, async () => [await DRILLS[name][0](run)]]));
       record(await runCheck(["clean-up", () => run.cleanUp()]));
       if (findings.some(({ state }) => state !== "ok")) break;
@@ -96,7 +96,9 @@ async function drill(names: readonly Name[], given: Given, version: string): Pro
   if (names.length > 0) {
     await interruptibly("drill", async (interruption) => {
       const alone = (): Promise<Result[]> =>
-        withLease(config, "drill", ({ signal }) => runAll(AbortSignal.any([interruption, signal])));
+        withLease(config, "drill", ({ signal, isHeld }) =>
+          runAll(AbortSignal.any([interruption, signal]), isHeld()),
+        );
       record(await runCheck(["lease", alone]));
       conclude(findings, json);
     });

@@ -24,6 +24,8 @@ export interface Lease {
   readonly holder: string;
   /** Aborted when the lease is found to be lost. */
   readonly signal: AbortSignal;
+  /** False while the command runs without the lease. */
+  isHeld(): boolean;
   /** Renews the lease, and stores the command's progress. @throws {UserError} if the lease is lost. */
   renew(progress?: Progress): Promise<void>;
 }
@@ -102,7 +104,12 @@ export async function withLease<Result>(
   const timer = setInterval(() => void renew().catch(() => {}), RENEW_SECONDS * 1_000);
   const stopListening = cleanUpOnSignal(() => serialized(release));
   try {
-    return await work({ holder: ownLease.holder, signal: lost.signal, renew });
+    return await work({
+      holder: ownLease.holder,
+      signal: lost.signal,
+      isHeld: () => state === "held",
+      renew,
+    });
   } finally {
     clearInterval(timer);
     await serialized(release);

@@ -20,6 +20,8 @@ import { type Options, Verification } from "../verify/verification.ts";
 export interface DrillOptions extends Options {
   readonly within: string;
   readonly keptPool?: string;
+  /** Whether the command holds the deployment's lease, so that no other drill is running. */
+  readonly hasLease?: boolean;
 }
 
 /** Matches the ids of all drills' jobs. The group is the drill's name. */

@@ -1,3 +1,4 @@
+import { createSetupFailures } from "../../core/clients/aws/setup-failures.ts";
 import { listJobs } from "../../core/clients/nomad/jobs.ts";
 import { MAY_BE_DOWN_META_KEY } from "../../core/cluster/ports/workloads.ts";
 import { GroupName } from "../../core/contracts/ids.ts";
@@ -20,6 +21,10 @@ import { faultsOf, POLL_SECONDS, readState, type State } from "./state.ts";
 export async function begin(run: Drill): Promise<State> {
   requireOk(await checkConnection(run, ["consul", "vault"]), "there is no connection");
   const left = await listJobs(run.api("nomad"), `ID matches "${DRILL_JOB.source}"`);
+  if (left[0] && !run.options.hasLease)
+    throw new UserError(
+      `${left[0].jobId} may belong to a running drill, which only the lease could rule out: if none runs, purge its jobs`,
+    );
   for (const job of left) {
     // A drill's job outlives its markers, so that it leads the next run to them.
     if (DRILL_JOB.exec(job.jobId)?.[1] === "server") await removeMarkers(run, job);
@@ -37,10 +42,11 @@ export async function requireHealthy(run: Drill): Promise<State> {
   const table = await run.table();
   let state!: State;
   const poll = async (): Promise<Result> => {
-    const [modes, nodes, runs] = await Promise.all([
+    const [modes, nodes, runs, setups] = await Promise.all([
       readMode(table),
       readUnfinished(table),
       readRuns(table),
+      createSetupFailures(table.documents, table.table, run.config).current(),
     ]);
     for (const group of namesOf(run.config)) {
       const mode = modeOf(modes, GroupName.parse(group), REAL.now(), run.config.mode);
@@ -54,6 +60,7 @@ export async function requireHealthy(run: Drill): Promise<State> {
       ...faultsOf(run, state).map(({ text }) => text),
       ...nodes.map(({ nodeId }) => `an operation on ${nodeId} is in progress`),
       ...runs.flatMap(({ id, finished }) => (finished ? [] : `the run ${id} has not ended`)),
+      ...setups.map(({ group }) => `the setup script of ${group} fails`),
     ];
     if (obstacles.length === 0) return ok("");
     run.showProgress(`waiting for a healthy cluster: ${listed(obstacles, "; ")}`);

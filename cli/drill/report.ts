@@ -106,7 +106,7 @@ async function readHistories(
 
 const REDACTED = "[redacted]";
 /** The fields of the configuration whose content is the user's own, and can be anything. */
-const FREE_FORM = ["variables", "script"];
+const FREE_FORM = ["variables", "script", "environment", "meta"];
 /** A shorter value, such as `true`, would match harmless text. */
 const MIN_SECRET_LENGTH = 8;
 

@@ -1,5 +1,7 @@
 import { readFileSync, writeFileSync } from "node:fs";
 import { describe, expect, it, vi } from "vitest";
+import { createSetupFailures } from "../../../core/clients/aws/setup-failures.ts";
+import { modelSurroundings } from "../../../local/in-process.ts";
 import { TRAEFIK } from "../../../local/ingress.ts";
 import { drover } from "../in-process.ts";
 import { DATABASE, EXAMPLE, startDrills, typing } from "./world.ts";
@@ -105,6 +107,20 @@ it.each([
     ({ world }) => onEachNode(world, { ...NOTES, meta: { drover_leave_data: "true" } }),
     /has data of notes-\d; .* has data of/,
   ],
+  ...["system", "batch"].map((type) => [
+    `the data of a ${type} job`,
+    ({ world }) => onEachNode(world, { ...NOTES, type }),
+    /has data of notes/,
+  ]),
+  [
+    "another drill's job, if there is no lease",
+    ({ world, bucket }) => {
+      bucket.exists = false;
+      world.nomad.registerJob({ id: "drover-drill-watch-0123abcd" });
+    },
+    /may belong to a running drill/,
+    ["default/drover-drill-watch-0123abcd"],
+  ],
   [
     "data that Nomad has forgotten",
     async ({ world }) => {
@@ -160,12 +176,29 @@ it.each([
     ({ tasks }) => Object.assign(tasks, { isDnsBroken: true }),
     /no request reaches/,
   ],
-])("power-loss refuses %s", async (_, prepare, text) => {
+])("power-loss refuses %s", async (_, prepare, text, left = []) => {
   const drills = await startDrills();
   await prepare(drills);
   await drills.world.clock.advance(15);
-  expect(await drills.drill("power-loss", "--yes", "--timeout", "10s")).toMatchObject(
-    refusal(text),
+  expect(await drills.drill("power-loss", "--yes", "--timeout", "10s")).toMatchObject({
+    ...refusal(text),
+    left,
+  });
+});
+
+it("a drill ends no machine whose replacement would fail its setup script", async () => {
+  const { world, drill } = await startDrills(
+    EXAMPLE.replace("maxSize: 4", '$&\n      setup: { script: "#!/bin/bash" }'),
+  );
+  const table = modelSurroundings(world, world.table).openTable();
+  await createSetupFailures(table, "table", world.config).add({
+    group: "drill-default",
+    instanceId: "i-0123456789abcdef0",
+    why: "the setup script failed",
+    at: world.clock.now(),
+  });
+  expect(await drill("power-loss", "--yes", "--timeout", "10s")).toMatchObject(
+    refusal(/setup script of drill-default fails/),
   );
 });
 

@@ -14,13 +14,15 @@ const SECRETS = {
   afterColon: "planted-after-a-colon",
   ofTheShell: "planted-in-the-shell",
   inMeta: "planted-in-meta",
+  inEnvironment: "planted-in-the-environment",
   inComment: "planted-in-a-comment",
   inVariable: "planted-in-a-variable",
 };
 const LEAK = `${SECRETS.uuid} ${SECRETS.vault} postgres://app:${SECRETS.inUrl}@db password: ${SECRETS.afterColon} ${SECRETS.ofTheShell}`;
 
 it("a report has the drills' results, and one without a drill has the histories and no planted secret", async () => {
-  const file = `${EXAMPLE.replace("maxSize: 4", `$& # ${SECRETS.inComment}\n      meta: { api_key: ${SECRETS.inMeta} }`)}
+  const file = `${EXAMPLE.replace("maxSize: 4", `$& # ${SECRETS.inComment}\n      meta: { licence: ${SECRETS.inMeta} }`)}
+functions: { environment: { OTLP_HEADERS: team=${SECRETS.inEnvironment} } }
 platform: { metrics: {}, variables: { prometheus: { image: ${SECRETS.inVariable} } } }`;
   const { world, drill, folder, environment } = await startDrills(file);
   const [first, second] = ["first.json", "second.json"].map((name) => join(folder, name));
