@@ -23,11 +23,11 @@ async function check(
 ): Promise<Obstacle[]> {
   if (!machines.image) return [];
   const { parameter, owners } = machines.image;
-  const found = (text: string, isFatal = true): Obstacle[] => [
-    { text: `cluster.${path}.image: ${text}.`, isFatal },
+  const found = (text: string): Obstacle[] => [
+    { text: `cluster.${path}.image: ${text}.`, isFatal: true },
   ];
   const unchecked = (action: string): Obstacle[] =>
-    found(`the owner of the AMI in ${parameter} is not checked, since ${action} has failed`, false);
+    found(`the owner of the AMI in ${parameter} can't be checked, since ${action} has failed`);
   const stored = await attempt((options) =>
     new SSMClient({ region }).send(new GetParametersCommand({ Names: [parameter] }), options),
   );

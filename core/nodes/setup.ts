@@ -4,8 +4,8 @@ import { next } from "../engine/engine.ts";
 import { ifUnreadable } from "../engine/stored.ts";
 import { giveUp, type Pass, type Step, type StepResult } from "./pass.ts";
 
-/** One attempt can fail for a passing reason, such as a lock of dnf. */
-const MAX_ATTEMPTS = 3;
+/** A script can fail for a transient reason, such as a lock of dnf, or a short outage of a package repository. */
+const RETRY = { attempts: 3, seconds: 300 };
 
 /**
  * Gives up on a new instance whose setup script keeps failing, and stores the failure for the sweep and for rolls. The step
@@ -18,10 +18,13 @@ async function run(pass: Pass): Promise<StepResult> {
   const group = groupWithSetup(pass);
   if (!group || !ports.setups) return next;
   const failed = await ports.setups.failureOn(instanceId);
-  if (!failed || (failed.attempts < MAX_ATTEMPTS && !pass.pastDeadline)) return next;
+  if (!failed || (failed.attempts < RETRY.attempts && !pass.pastDeadline)) return next;
   const { why } = failed;
-  if (await isUpToDate(pass, group))
+  if (await isUpToDate(pass, group)) {
+    const isKnown = (await ports.setups.current()).some((each) => each.group === group);
+    if (!isKnown && !pass.pastDeadline && pass.secondsSinceEvent < RETRY.seconds) return next;
     await ports.setups.add({ group, instanceId, why, at: pass.now });
+  }
   giveUp(pass, why);
   return next;
 }

@@ -44,6 +44,7 @@ describe("the file", () => {
     [`${POOL}.setup.script`, "#!/bin/sh\r\n", "Unix line ends"],
     [`${POOL}.setup`, { script: `#!/bin/sh\n#${"ä".repeat(8_192)}` }, "larger than 16 KB"],
     [`${POOL}.join.timeoutSeconds`, 120, "has only 120 s to join"],
+    [`${POOL}.join.timeoutSeconds`, 170, "also has to boot"],
     [`${POOL}.imageId`, "ami-1", "can't be combined with `imageId`"],
     ["cluster.servers.imageId", "ami-1", "can't be combined with `imageId`"],
     [`${POOL}.image.owners`, ["self"], "12-digit"],
@@ -196,7 +197,7 @@ describe("drover deploy", () => {
     ["a pending image", {}, image({ State: "pending" }), /^error: .*not available/],
     ["an image for Intel", {}, image({ Architecture: "x86_64" }), /^error: .*is for x86_64/],
     ["another root device", {}, image({ RootDeviceName: "/dev/sda1" }), /^error: .*root device/],
-    ["an unreadable image", {}, { DescribeImages: undefined }, /^warning: .*is not checked/],
+    ["an unreadable image", {}, { DescribeImages: undefined }, /^error: .*can't be checked/],
   ])("judges %s", async (_, fields, answers, expected) => {
     expect(await check(fields, answers)).toMatch(expected);
   });

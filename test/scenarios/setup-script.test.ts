@@ -67,6 +67,15 @@ it("a script that succeeds at its third attempt disturbs nobody", async () => {
   expect(world.alarmStates("setup-failing")).toEqual([]);
 });
 
+it("nor does a package repository that is down for four minutes", async () => {
+  const world = await WholeCluster.deployed(FILE);
+  const endsAt = world.clock.now().getTime() + 240_000;
+  const lines = ["drover: the setup script has succeeded"];
+  deploy(world, () => (world.clock.now().getTime() < endsAt ? FAILED : lines.shift()));
+  expect(await roll(world)).toMatchObject({ outcome: "done" });
+  expect(world.alarmStates("setup-failing")).toEqual([]);
+});
+
 it("a script that is too slow for three attempts is named at the join's deadline", async () => {
   const world = await WholeCluster.deployed(FILE);
   const lines = [FAILED];
@@ -96,6 +105,8 @@ it("stops a roll of the servers, which all stay", async () => {
   world.group.launchTemplate.latest += 1;
   expect((await roll(world, world.group.name)).why).toContain(WORDS);
   await world.clock.advance(900);
-  expect([...world.group.members.keys()]).toEqual(old);
+  // Auto Scaling keeps launching replacements, so the group may have a further member.
+  expect([...world.group.members.keys()]).toEqual(expect.arrayContaining(old));
+  expect(old).toContain(world.leader);
   expect(world.alarmStates("setup-failing")).toEqual(["ALARM"]);
 });

@@ -253,10 +253,10 @@ export const Pool = withAliases(Fields, ALIASES, withKeptDefaults).superRefine((
   }
   checkOneImage(pool, context);
   const setupSeconds = pool.setup && (pool.setup.timeoutSeconds ?? DEFAULT_SETUP_SECONDS);
-  if (setupSeconds && setupSeconds >= pool.join.timeoutSeconds) {
+  if (setupSeconds && setupSeconds * 1.5 > pool.join.timeoutSeconds) {
     refuse(
       "setup",
-      `may take ${setupSeconds} s, and an instance has only ${pool.join.timeoutSeconds} s to join: lower \`setup.timeoutSeconds\`, or raise \`join.timeoutSeconds\``,
+      `may take ${setupSeconds} s, and an instance has only ${pool.join.timeoutSeconds} s to join, in which it also has to boot: lower \`setup.timeoutSeconds\` to two thirds of that, or raise \`join.timeoutSeconds\``,
     );
   }
   if (keptVolumesOf(pool).length > 0) {
