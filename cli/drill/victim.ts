@@ -1,4 +1,4 @@
-import { readStake } from "../../core/clients/aws/local-data.ts";
+import { findOtherWriters, readStake } from "../../core/clients/aws/local-data.ts";
 import { findHiddenNamespaces } from "../../core/clients/nomad/access.ts";
 import { createAllocations } from "../../core/clients/nomad/allocations.ts";
 import { isIngress, jobName } from "../../core/cluster/job-names.ts";
@@ -6,10 +6,8 @@ import type { ClusterNode } from "../../core/cluster/picture.ts";
 import type { Allocation } from "../../core/cluster/ports/cluster.ts";
 import { confirmed, isLive, isSameGroup } from "../../core/cluster/services.ts";
 import type { Group } from "../../core/contracts/config/groups.ts";
-import { disruptionOf } from "../../core/contracts/config/groups.ts";
 import { PLATFORM_NAMESPACE } from "../../core/contracts/config/platform.ts";
 import { listed } from "../../core/contracts/util/text.ts";
-import { hasData } from "../../core/data/task-group.ts";
 import { UserError } from "../../views/errors.ts";
 import { type Drill, isDrillJob } from "./drill.ts";
 import type { Member, State } from "./state.ts";
@@ -81,10 +79,7 @@ async function findData(
   // `checkEmpty` finds what former jobs have left on a kept volume.
   const stake = await readStake(await run.table(), { ...client, allocations, hidden }, isDrillJob);
   if (stake.kind === "unreadable") return `may have data: ${stake.why}`;
-  // The stake has only services. A system job's files are often a cache, so its owner may accept their loss.
-  const others = allocations
-    .filter((each) => isLive(each) && each.jobType !== "service" && isUsersJob(each))
-    .filter(({ outline }) => hasData(outline, disruptionOf(client.policies)));
+  const others = findOtherWriters({ ...client, allocations }).filter(isUsersJob);
   const jobs = [...(stake.kind === "data" ? stake.items : []), ...others].map(jobName);
   return jobs.length > 0 ? `has data of ${listed(jobs)}` : undefined;
 }

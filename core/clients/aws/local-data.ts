@@ -4,6 +4,7 @@ import type * as z from "zod";
 import type { Allocation } from "../../cluster/ports/cluster.ts";
 import type { Host } from "../../cluster/ports/hosts.ts";
 import type { DataInventory, LossLog } from "../../cluster/ports/index.ts";
+import { isLive } from "../../cluster/services.ts";
 import { disruptionOf, type Group, policiesOf } from "../../contracts/config/groups.ts";
 import type { Config } from "../../contracts/config/index.ts";
 import type { InstanceId } from "../../contracts/ids.ts";
@@ -25,7 +26,7 @@ import { addSeconds, secondsBetween } from "../../contracts/util/time.ts";
 import { dataWarning, withoutAcceptedLoss } from "../../data/advice.ts";
 import { heldData } from "../../data/inventory.ts";
 import { type Stake, stakeOf, type Terms } from "../../data/stake.ts";
-import { policyForNode, withoutKeptData } from "../../data/task-group.ts";
+import { hasData, policyForNode, withoutKeptData } from "../../data/task-group.ts";
 import { type Clock, PortError } from "../../engine/ports/index.ts";
 import { createSharedItems } from "./dynamodb.ts";
 
@@ -141,6 +142,17 @@ export async function readStake(
       : { ...each, localData: withoutKeptData(each.localData, policy) },
   );
   return stakeOf(held, { isAccepted }, hidden);
+}
+
+/** The running system and batch jobs with data, which a stake omits. Their files are often a cache, so a policy can accept the loss. */
+export function findOtherWriters({
+  allocations,
+  policies,
+}: Pick<ReadyClient, "allocations" | "policies">): Allocation[] {
+  return allocations.filter(
+    (each) =>
+      isLive(each) && each.jobType !== "service" && hasData(each.outline, disruptionOf(policies)),
+  );
 }
 
 /** The item as JSON. Equal items give equal texts, since encoding puts the fields into the schema's order. */
