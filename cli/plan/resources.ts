@@ -45,6 +45,15 @@ export const STATEFUL: Readonly<Record<string, Stateful>> = {
   "AWS::SecretsManager::Secret": { noun: "secret", fixed: ["Name"] },
 };
 
+/** AWS Backup needs the role that has made a backup in order to expire that backup. */
+const RETAINED_ROLE: Stateful = { noun: "IAM role", fixed: ["RoleName", "Path"], isMinor: true };
+
+/** @returns undefined if the resource can be deleted and created again without a loss. */
+export function statefulKindOf(resource: Resource): Stateful | undefined {
+  const isRetainedRole = resource.Type === "AWS::IAM::Role" && isRetained(resource);
+  return isRetainedRole ? RETAINED_ROLE : STATEFUL[resource.Type];
+}
+
 /**
  * The stateful resources that would be deleted, retained outside their stack, or replaced, whether by an edit or by a new release.
  * @param judgedGroups the Auto Scaling groups of removed pools, which have a verdict already.
@@ -56,7 +65,7 @@ export function compareResources(
 ): Change[] {
   return before.flatMap(({ id, resources }) =>
     Object.entries(resources).flatMap(([logicalId, old]) => {
-      const kind = STATEFUL[old.Type];
+      const kind = statefulKindOf(old);
       const wanted = after.find((stack) => stack.id === id)?.resources[logicalId];
       if (!kind) return [];
       const path = `${id}/${logicalId}`;

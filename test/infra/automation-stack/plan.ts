@@ -4,7 +4,7 @@ import cdk from "../../../cdk.json" with { type: "json" };
 import { isEmpty, readAssembledConfig, readStacks } from "../../../cli/deploy/assembly.ts";
 import { stepsOf } from "../../../cli/deploy/order.ts";
 import { makePlan } from "../../../cli/plan/plan.ts";
-import { isRetained, STATEFUL } from "../../../cli/plan/resources.ts";
+import { isRetained, STATEFUL, statefulKindOf } from "../../../cli/plan/resources.ts";
 import { checkWritten } from "../../../core/contracts/config/file.ts";
 import { keptVolumeKey } from "../../../core/contracts/config/volumes.ts";
 import { buildApp } from "../../../infra/build-app.ts";
@@ -192,7 +192,7 @@ describe("the plan", () => {
         const { [id]: _removed, ...others } = stack.resources;
         const replaced = {
           ...resource,
-          Properties: { ...Properties, [STATEFUL[Type]?.fixed[0]]: "other" },
+          Properties: { ...Properties, [statefulKindOf(resource)?.fixed[0]]: "other" },
         };
         expect(
           [verdictWith(stack, others), verdictWith(stack, { ...others, [id]: replaced })],
