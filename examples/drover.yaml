@@ -6,6 +6,9 @@ account: "123456789012"
 region: eu-central-1
 mode: act
 tags: { team: platform }
+# Only if your account requires them:
+# permissionsBoundary: arn:aws:iam::123456789012:policy/workloads
+# bootstrapQualifier: platform
 
 vpc:
   id: vpc-0a1b2c3d4e5f60718

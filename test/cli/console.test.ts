@@ -284,7 +284,7 @@ describe("what the console shows", () => {
     const alarms = { topicArn: "arn:aws:sns:eu-central-1:123456789012:alarms" };
     const config = parseConfig({ ...deployment.config, alarms }, "the test");
     expect(await look(watch({ config }))).toMatchObject({
-      tone: "bad",
+      tone: "warn",
       sentence: "Alarm local-sweep-errors is firing.",
     });
     expect(JSON.parse(cloudWatch.heard[0]?.body ?? "")).toEqual({

@@ -230,14 +230,14 @@ it("--new --output writes its file with the zones that offer its instance type, 
   });
 });
 
-/** The commands of the README that lead from nothing to the first drained node. */
-const COMMANDS = /## Attach to an existing cluster[\s\S]*?```sh\n([\s\S]*?)```/
-  .exec(readFileSync("README.md", "utf8"))?.[1]
+/** The commands of the guide that lead from nothing to the first drained node. */
+const COMMANDS = /## Deploy\n[\s\S]*?```sh\n([\s\S]*?)```/
+  .exec(readFileSync("docs/getting-started/deploy.md", "utf8"))?.[1]
   ?.trim()
   .split("\n")
   .map((line) => line.replace(/ +#.*/, ""));
 
-it("the five commands of the README lead to a drained node", async () => {
+it("the five commands of the guide lead to a drained node", async () => {
   expect(COMMANDS).toHaveLength(5);
   const { aws, nomad } = world.cluster;
   nomad.registerJob({ id: "web", count: 2, stopTakesSeconds: 1, ...PACE });

@@ -78,14 +78,16 @@ it.each([
 });
 
 it("the full sample shows every field", () => {
-  const sample = sampleConfig();
+  const text = readFileSync(join(REPOSITORY, "examples/drover.yaml"), "utf8");
+  // The settings that would fail a deployment in most accounts stand in comments.
+  const commented = [...text.matchAll(/^# (\w+): (\S+)$/gm)].map((match) => match.slice(1));
+  const sample = { ...Object.fromEntries(commented), ...sampleConfig() };
   // The sample is about the functions beside an existing cluster. production.yaml shows the other two sections.
   const { cluster: _new, platform: _services, ...fields } = Config.shape;
   for (const [field, schema] of Object.entries(fields)) {
     expect(sample, field).toHaveProperty(field);
     expect(schema.safeParse(sample[field as keyof typeof sample]).success, field).toBe(true);
   }
-  const text = readFileSync(join(REPOSITORY, "examples/drover.yaml"), "utf8");
   for (const name of fieldNames(sample)) expect(text).toMatch(new RegExp(`\\b${name}:`));
 });
 

@@ -390,7 +390,8 @@ describe("scale-pools", () => {
   });
 
   it("stores the list although the pass fails", async () => {
-    const fail = () => {
+    const fail = (ports, name) => {
+      if (name === "clock") return ports.clock;
       throw new Crash();
     };
     const { before } = await storedList({}, (ports) => new Proxy(ports, { get: fail }));

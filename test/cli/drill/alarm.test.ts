@@ -1,6 +1,7 @@
 import { CloudWatchClient } from "@aws-sdk/client-cloudwatch";
 import { expect, it, vi } from "vitest";
-import { ALARMS, alarmsOf } from "../../../infra/constructs/alarm-table.ts";
+import { severityOf } from "../../../core/contracts/alarms.ts";
+import { alarmsOf } from "../../../infra/constructs/alarm-table.ts";
 import { EXAMPLE, startDrills, typing } from "./world.ts";
 
 const TOPIC = "arn:aws:sns:eu-central-1:111111111111:drill-alarms";
@@ -11,7 +12,7 @@ async function withAlarms(text = EXAMPLE) {
   const drills = await startDrills(text);
   const { clock, mails, config } = drills.world;
   const names = alarmsOf("sweep", config).flatMap((name) =>
-    ALARMS[name].severity === "urgent" ? `drill-sweep-${name}` : [],
+    severityOf(name) === "urgent" ? `drill-sweep-${name}` : [],
   );
   const alarm = { StateValue: "OK", ActionsEnabled: true, AlarmActions: [TOPIC, PAGER] };
   const refusing = new Set();

@@ -61,6 +61,10 @@ const NEVER_MADE: Partial<Record<FunctionName, string[]>> = {
     "ec2:GetConsoleOutput",
     "ssm:AddTagsToResource",
     "ssm:PutParameter",
+    // Only for the standby of a kept node: security/kept-volumes.test.ts checks these.
+    "autoscaling:SetDesiredCapacity",
+    "autoscaling:SetInstanceProtection",
+    "ec2:DescribeLaunchTemplates",
   ],
   "join-client": ["autoscaling:SetInstanceHealth", "ec2:DescribeInstanceStatus", ...COMMANDS],
   "run-runbook": [
