@@ -15,10 +15,13 @@ const documents = () => DynamoDBDocument.from(new DynamoDB({}));
  * @returns the largest unfinished form of each item, or else its largest. These are also stored under their own keys.
  */
 export async function storeItems(TableName: string, written: object[]) {
-  // The models' clock is in the past: the items would expire, and the sweep would resume their work.
+  // The models' clock is in the past: the items would expire, and the sweep and run-runbook would resume their work.
+  const tomorrow = new Date(Date.now() + 86_400_000);
   const forms = oneOfEachForm(written).map(({ nextTickAt: _, ...item }) => ({
     ...item,
-    ...(item.expiresAt && { expiresAt: Math.floor(Date.now() / 1_000) + 86_400 }),
+    ...(item.expiresAt && { expiresAt: Math.floor(tomorrow.getTime() / 1_000) }),
+    ...(item.pk === RUNS_PARTITION &&
+      !item.finished && { tick: { id: randomUUID(), ...item.tick, at: tomorrow.toISOString() } }),
   }));
   const copies = forms.map(({ work: _, ...item }) => ({
     ...item,

@@ -58,6 +58,8 @@ it("a cluster with a kept volume is upgraded, rolled back, and upgraded again", 
     await expectItemsRead(to, items);
     await expectDamageNamed(to, table);
     await deployOver(from, to);
+    // The schedule of run-runbook would only meet the stored runs by chance.
+    await trigger("run-runbook");
     await sweepAs(to, table);
     const resources = await readResources();
     const stateful = await statefulOf(resources);
