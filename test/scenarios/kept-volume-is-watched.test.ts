@@ -122,7 +122,7 @@ describe("a failed mount", () => {
 });
 
 it("a replacement that fails before the database is healthy does not wait for its predecessor's drain", async () => {
-  const { world, clock, id } = await deployed();
+  const { world, clock, id, mails } = await deployed();
   world.ask("Replace Nodes", { nodes: [id] });
   const findNext = () => world.serving("database").find((each) => each !== id);
   await clock.until(() => findNext() !== undefined, 900);
@@ -131,6 +131,8 @@ it("a replacement that fails before the database is healthy does not wait for it
   await clock.advance(25 * 60);
   const hosts = world.nomad.serving("db").map(({ nodeName }) => nodeName);
   expect(hosts.filter((each) => ![id, second].includes(each))).toHaveLength(1);
+  expect(world.runs).toMatchObject([{ outcome: "incomplete" }]);
+  expect(mails(/Replace Nodes.*could not be placed: db/)).toBe(1);
 });
 
 it("a volume that a dynamic one has displaced is urgent, until Nomad offers it again", async () => {
