@@ -56,6 +56,7 @@ export class Fleet {
     for (let n = present; terminates && n > group.desiredCapacity; n--) {
       const member = nextToScaleIn(group);
       if (!member) break;
+      member.scaledInAt = this.#context.clock.now();
       if (group.warmPool?.reuseOnScaleIn) this.returnToPool(group, member);
       else this.terminate(group, member);
     }
@@ -171,7 +172,9 @@ export class Fleet {
       );
     }
     member.healthy = healthy;
-    if (!healthy) this.checkSoon(group, member);
+    // A replacement that was launched for the instance is now a surplus.
+    if (healthy) this.reconcile(group);
+    else this.checkSoon(group, member);
   }
 
   /** The group's own health check fails an instance that stays impaired. The check of attached volumes is opt-in. */

@@ -19,6 +19,8 @@ export interface Member {
   lifecycleState: string;
   healthy: boolean;
   protectedFromScaleIn: boolean;
+  /** When Auto Scaling chose the instance for termination, since the group was above its desired capacity. */
+  scaledInAt?: Date;
   /** Where it came from when it was put into the group last. */
   origin: "EC2" | "WarmPool";
   /** It leaves the group for its warm pool. */
