@@ -38,6 +38,11 @@ const LATENCIES: Latencies = {
  * takes their instances. Function instances are as few as a deployment has, and calls take their time.
  */
 export async function interruptions(): Promise<Record<string, unknown>[]> {
+  return [await measureStorm(0), await measureStorm(TAKEN)];
+}
+
+/** @param singleReplicas how many of the warned nodes also run a single replica that may surge. */
+async function measureStorm(singleReplicas: number): Promise<Record<string, unknown>> {
   const clock = new VirtualClock();
   const cluster = new ModelCluster(clock);
   const witness = new Witness(cluster, clock);
@@ -48,7 +53,7 @@ export async function interruptions(): Promise<Record<string, unknown>[]> {
     template: { spot: true },
   });
   const { nomad, aws } = cluster;
-  const config = testConfig({ groups: [{ name: GROUP }] });
+  const config = testConfig({ groups: [{ name: GROUP, disruption: { singleReplica: "auto" } }] });
   const ports = new ModelPorts(cluster, config, witness);
   const { queue, deadLetters } = createFlowQueues(aws, "drain-client", "drover");
   const poller = new BusyPoller(queue, clock, config.functions.maxConcurrency, LATENCIES);
@@ -57,6 +62,7 @@ export async function interruptions(): Promise<Record<string, unknown>[]> {
   const nodes = indexWrites.watch(worker.ports.nodes);
   const priced = poller.priced({ ...worker.ports, nodes });
   poller.start(queueHandler(() => ({ ...worker, ports: priced })));
+  const taken = ids.slice(0, TAKEN);
   for (let n = 0; n < SERVICES; n++) {
     // Half of them stop within their kill timeout of 5 s, the others take longer.
     const stopTakesSeconds = 2 + 6 * n;
@@ -70,9 +76,9 @@ export async function interruptions(): Promise<Record<string, unknown>[]> {
     });
   }
   await clock.advance(60);
+  if (singleReplicas > 0) await placeSingleReplicas(cluster, clock, taken.slice(0, singleReplicas));
   const began = performance.now();
   const warnedAt = clock.now();
-  const taken = ids.slice(0, TAKEN);
   for (const [i, id] of taken.entries()) {
     clock.at(plusSeconds(warnedAt, i / TAKEN), () => aws.ec2.interruptSpot(id));
   }
@@ -85,25 +91,37 @@ export async function interruptions(): Promise<Record<string, unknown>[]> {
   const ineligible = nodeIds.map((id) => since(witness.ineligibleAt.get(id)) ?? Infinity);
   const drained = nodeIds.map((id) => since(witness.drainBegunAt.get(id)) ?? Infinity);
   const empty = nodeIds.map((id) => since(witness.lastStopAt.get(id)) ?? Infinity);
-  return [
-    {
-      nodes: NODES,
-      warnings: TAKEN,
-      functionInstances: config.functions.maxConcurrency,
-      assumedMilliseconds: LATENCIES,
-      emptyByDeadline: atDeadline.filter((left) => left === 0).length,
-      ...spread("ineligible", ineligible),
-      ...spread("empty", empty),
-      firstDrainAfterSeconds: round(Math.min(...drained)),
-      messagesANode: round(poller.messages / TAKEN),
-      callsANode: round(poller.calls / TAKEN),
-      indexWritesASecondMax: indexWrites.mostOfPartition,
-      indexWritesASecondLimit: WRITES_A_SECOND_A_PARTITION,
-      indexWritesASecondOfAll: indexWrites.mostOfAll,
-      lost: records.filter(isLost).length + deadLetters.bodies().length,
-      secondsOfRealTime: round((performance.now() - began) / 1_000),
-    },
-  ];
+  return {
+    nodes: NODES,
+    warnings: TAKEN,
+    singleReplicas,
+    functionInstances: config.functions.maxConcurrency,
+    assumedMilliseconds: LATENCIES,
+    emptyByDeadline: atDeadline.filter((left) => left === 0).length,
+    ...spread("ineligible", ineligible),
+    ...spread("empty", empty),
+    firstDrainAfterSeconds: round(Math.min(...drained)),
+    messagesANode: round(poller.messages / TAKEN),
+    callsANode: round(poller.calls / TAKEN),
+    indexWritesASecondMax: indexWrites.mostOfPartition,
+    indexWritesASecondLimit: WRITES_A_SECOND_A_PARTITION,
+    indexWritesASecondOfAll: indexWrites.mostOfAll,
+    lost: records.filter(isLost).length + deadLetters.bodies().length,
+    secondsOfRealTime: round((performance.now() - began) / 1_000),
+  };
+}
+
+/** Starts one job on each instance. A constraint would leave the jobs nowhere to move, so the model's spreading has to do it. */
+async function placeSingleReplicas(
+  cluster: ModelCluster,
+  clock: VirtualClock,
+  ids: readonly string[],
+): Promise<void> {
+  for (const id of ids)
+    cluster.nomad.registerJob({ id: `single-${id}`, canaries: 1, warmUpSeconds: 30, check: true });
+  await clock.advance(60);
+  const without = ids.filter((id) => !cluster.running(id).some(({ job }) => job.count === 1));
+  if (without.length > 0) throw new Error(`${without.length} nodes have no single replica`);
 }
 
 /** Its work has not come to an end, or something of it is left. */

@@ -2,6 +2,7 @@ import { expect, it } from "vitest";
 import { operator } from "../../../contract-suites/nomad/clusters.ts";
 import { jobBody } from "../../../contract-suites/nomad/jobs.ts";
 import { gcLimits } from "../../../contract-suites/nomad/real-nomad.ts";
+import { outsideGate } from "../../../helpers/gate.ts";
 import { eventually, until } from "../../../helpers/wait.ts";
 import { Workload } from "../../world/workload.ts";
 import { declarePools, pools } from "./cluster.ts";
@@ -20,6 +21,7 @@ const POOLS = {
   resubmitted: { nodes: 3 },
   reverted: { nodes: 3 },
   spot: { nodes: 2, spot: true },
+  warned: { nodes: 3, spot: true },
   collected: { nodes: 2, ...IMPATIENT },
 };
 
@@ -92,6 +94,24 @@ inPool(
     expect(seconds).toBe(0);
     for (const id of [first, second]) expect(pools.poweredOff.get(id)?.killed).toEqual([]);
   },
+);
+
+outsideGate(() =>
+  inPool(
+    "warned",
+    "a Spot warning costs a single replica with a canary no request",
+    async (run) => {
+      const job = await run("web", "canary = 1");
+      const [host = ""] = await job.hosts();
+      const seconds = await job.secondsDownWhile(async () => {
+        pools.stack.cluster.aws.ec2.interruptSpot(host);
+        await pools.finished(host, "drained");
+        await job.settled();
+      });
+      expect(seconds).toBe(0);
+      expect(pools.poweredOff.get(host)?.killed).toEqual([]);
+    },
+  ),
 );
 
 inPool(
