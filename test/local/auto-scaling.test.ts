@@ -107,3 +107,50 @@ describe("a group", () => {
     expect(state()).toBe("InService");
   });
 });
+
+describe("AZRebalance", () => {
+  /** The group is at its maximum, and its oldest instance is not in the fullest zone. */
+  function uneven() {
+    const instances = [{ zone: "a" }, { id: NODE, zone: "b" }, { id: YOUNGER, zone: "b" }];
+    const hooks: HookInput[] = [{ ...HOOK, transition: "launching", defaultResult: "CONTINUE" }];
+    const world = start({ zones: ["a", "b", "c"], instances, hooks, maxSize: 3 });
+    const zones = () =>
+      world.autoScaling
+        .members()
+        .map(({ zone }) => zone)
+        .join("");
+    return { ...world, zones };
+  }
+
+  it("terminates in the fullest zone, once a new instance serves in the emptiest", async () => {
+    const { autoScaling, clock, state, zones } = uneven();
+    await clock.advance(300);
+    autoScaling.setDesiredCapacity(GROUP, 3);
+    expect([zones(), state()]).toEqual(["abbc", "InService"]);
+    await clock.advance(3_600);
+    expect([zones(), state()]).toEqual(["abc", undefined]);
+  });
+
+  it.each([
+    [
+      "it is suspended",
+      (model, isOn) => model[isOn ? "suspendProcesses" : "resumeProcesses"](GROUP, ["AZRebalance"]),
+    ],
+    [
+      "the fullest zone is protected",
+      (model, isOn) => model.protectInstances(GROUP, [NODE, YOUNGER], isOn),
+    ],
+    [
+      "the emptiest zone has no capacity",
+      (model, isOn) => model.setExhaustedZones(GROUP, isOn ? ["c"] : []),
+    ],
+  ])("waits while %s", async (_, hinder) => {
+    const { autoScaling, clock, zones } = uneven();
+    hinder(autoScaling, true);
+    await clock.advance(3_600);
+    expect(zones()).toBe("abb");
+    hinder(autoScaling, false);
+    await clock.advance(3_600);
+    expect(zones()).toBe("abc");
+  });
+});

@@ -1,5 +1,6 @@
 import { describe, expect, it } from "vitest";
 import { PortError } from "../../core/engine/ports/index.ts";
+import { capacity } from "../../local/aws/auto-scaling/group.ts";
 import { agentsDie, FROM_INIT, launchesFail } from "./convergence.ts";
 import { play, tellStory } from "./simulate.ts";
 import { badImage, dependencyFails, nodeFailsTasks } from "./task-faults.ts";
@@ -31,6 +32,31 @@ const SECONDS = 4_500;
 it("a cluster from drover init converges", async () => {
   const played = await play({ setting, scenes }, SECONDS);
   expect(played.breaches, tellStory(played, true).join("\n")).toEqual([]);
+});
+
+it("it converges when a zone returns, and Auto Scaling evens the group out", async () => {
+  const sizes: number[][] = [];
+  const happening = (world) => {
+    const { group, cluster } = world;
+    const count = () =>
+      sizes.push(
+        group.zones.map((zone) => capacity(group).filter((each) => each.zone === zone).length),
+      );
+    cluster.aws.autoScaling.setExhaustedZones(group.name, group.zones.slice(2));
+    cluster.nomad.registerJob({ id: "api", count: 3, memoryMb: 35_000 });
+    world.later(600, () => {
+      count();
+      cluster.aws.autoScaling.setExhaustedZones(group.name, []);
+    });
+    world.later(1_500, count);
+    return "the pool grows while a zone has no instances";
+  };
+  const played = await play({ setting, scenes: [{ at: 0, happening }] }, SECONDS);
+  expect(played.breaches, tellStory(played, true).join("\n")).toEqual([]);
+  expect(sizes).toEqual([
+    [3, 2, 1],
+    [2, 2, 2],
+  ]);
 });
 
 it.each([

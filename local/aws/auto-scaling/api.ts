@@ -16,6 +16,7 @@ import {
   SetInstanceHealthCommand,
   SetInstanceProtectionCommand,
   StartInstanceRefreshCommand,
+  SuspendProcessesCommand,
   TerminateInstanceInAutoScalingGroupCommand,
   UpdateAutoScalingGroupCommand,
 } from "@aws-sdk/client-auto-scaling";
@@ -277,6 +278,9 @@ function changes({ autoScaling, ec2, clock }: AwsModel): readonly Operation[] {
       const wrong = InstanceIds.find((id) => members.get(id)?.lifecycleState !== "InService");
       if (wrong) throw validationError(`The instance ${wrong} is not in InService.`);
       autoScaling.protectInstances(name, InstanceIds, ProtectedFromScaleIn);
+    }),
+    operation(SuspendProcessesCommand, ({ AutoScalingGroupName, ScalingProcesses }) => {
+      autoScaling.suspendProcesses(AutoScalingGroupName, ScalingProcesses);
     }),
     operation(SetInstanceHealthCommand, ({ InstanceId, HealthStatus, ...input }) => {
       const { ShouldRespectGracePeriod = true } = input;

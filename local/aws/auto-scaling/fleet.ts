@@ -10,6 +10,7 @@ import {
   GROUP_TAG,
   type Group,
   type Member,
+  needsRebalancing,
   nextToScaleIn,
   pooled,
   poolSize,
@@ -35,6 +36,8 @@ export class Fleet {
   readonly #ec2: Ec2Model;
   readonly #journeys: Journeys;
   readonly #timings: AutoScalingTimings;
+  /** The groups for which a run of `AZRebalance` is scheduled. */
+  readonly #uneven = new Set<Group>();
   /** Hears of a group whose instances have come or gone. */
   onChange: (group: Group) => void = () => {};
 
@@ -53,18 +56,35 @@ export class Fleet {
       does(group, "Terminate"),
     ];
     for (let n = present; launches && n < group.desiredCapacity; n++) this.#addOne(group);
-    for (let n = present; terminates && n > group.desiredCapacity; n--) {
+    const { rebalancing } = group;
+    const isAhead =
+      rebalancing?.lifecycleState.startsWith("Pending") &&
+      group.members.has(rebalancing.instanceId);
+    if (!isAhead) group.rebalancing = undefined;
+    for (let n = isAhead ? present - 1 : present; terminates && n > group.desiredCapacity; n--) {
       const member = nextToScaleIn(group);
       if (!member) break;
-      member.scaledInAt = this.#context.clock.now();
+      if (rebalancing?.lifecycleState !== "InService")
+        member.scaledInAt = this.#context.clock.now();
       if (group.warmPool?.reuseOnScaleIn) this.returnToPool(group, member);
       else this.terminate(group, member);
     }
     if (group.warmPool && launches) this.#stock(group);
+    this.#rebalanceSoon(group);
+  }
+
+  /** `AZRebalance` launches first, even above the maximum size. Once that instance is in service, `reconcile` ends the surplus. */
+  #rebalanceSoon(group: Group): void {
+    if (this.#uneven.has(group) || !needsRebalancing(group)) return;
+    this.#uneven.add(group);
+    this.#context.clock.in(this.#timings.rebalanceSeconds, () => {
+      this.#uneven.delete(group);
+      if (needsRebalancing(group)) group.rebalancing = this.launch(group, {});
+    });
   }
 
   /** Launches an instance into the group, or into its warm pool; one that runs is in service. */
-  launch(group: Group, launch: Launch, into: "group" | "pool" = "group"): void {
+  launch(group: Group, launch: Launch, into: "group" | "pool" = "group"): Member {
     const zone = launch.zone ?? emptiestZone(group);
     const id = launch.id ?? this.#context.ids.instanceId();
     const pending = into === "pool" ? "Warmed:Pending" : "Pending";
@@ -83,6 +103,7 @@ export class Fleet {
     const tags = { ...group.template.tags, ...launch.tags, [GROUP_TAG]: group.name };
     const imageId = group.launchTemplate.imageOf();
     this.#ec2.run({ ...group.template, imageId, ...launch, id, zone: member.zone, tags });
+    return member;
   }
 
   /** EC2 says that an instance runs: now it comes to its launch hooks. */

@@ -59,6 +59,10 @@ export interface Group {
   desiredCapacityType?: string;
   /** EC2 has no instances for it, so its launches fail. */
   lacksCapacity?: boolean;
+  /** EC2 has no instances in these zones, so launches go to the others. For all zones, use `lacksCapacity`. */
+  exhaustedZones?: readonly string[];
+  /** The instance that `AZRebalance` is launching above the desired capacity. */
+  rebalancing?: Member | undefined;
   /** For so long after it was put into service a failing check does not count. */
   readonly healthCheckGraceSeconds: number;
   /** `TerminateHookAbandon=retain`: an instance whose terminate hook is abandoned is kept. */
@@ -87,19 +91,46 @@ export function capacity(group: Group): Member[] {
   return [...group.members.values()].filter(counts);
 }
 
-/** The zone of the next launch: the one with the fewest instances. */
+/**
+ * The zone of the next launch: the one with the fewest instances. The model assumes that an unhealthy instance does not count, so
+ * that a replacement keeps the zones even.
+ */
 export function emptiestZone(group: Group): string | undefined {
   if (group.zones.length === 1) return group.zones[0];
-  const members = [...capacity(group), ...pooled(group)];
+  const members = [...capacity(group), ...pooled(group)].filter(({ healthy }) => healthy);
   const size = (zone: string) => members.filter((member) => member.zone === zone).length;
-  return group.zones.toSorted((a, b) => size(a) - size(b))[0];
+  const open = group.zones.filter((zone) => !group.exhaustedZones?.includes(zone));
+  return open.sort((a, b) => size(a) - size(b))[0];
 }
 
-/** The instance a scale-in takes: the oldest one in service that is not protected. */
+/** Whether `AZRebalance` would move an instance to the emptiest zone now. It waits for the group's other activities. */
+export function needsRebalancing(group: Group): boolean {
+  if (group.zones.length === 1 || group.lacksCapacity || !does(group, "AZRebalance", "Launch"))
+    return false;
+  const members = [...group.members.values()].filter(
+    ({ lifecycleState }) => !lifecycleState.startsWith("Warmed:"),
+  );
+  const isSettled =
+    members.length === group.desiredCapacity &&
+    members.every(({ healthy, lifecycleState }) => healthy && lifecycleState === "InService");
+  if (!isSettled) return false;
+  const size = zoneSizes(group);
+  return size(nextToScaleIn(group)?.zone) - size(emptiestZone(group)) > 1;
+}
+
+function zoneSizes(group: Group): (zone: string | undefined) => number {
+  const byZone = Map.groupBy(capacity(group), ({ zone }) => zone);
+  return (zone = "") => byZone.get(zone)?.length ?? 0;
+}
+
+/** The instance a scale-in takes: of those in service that are not protected, the oldest in the fullest zones. */
 export function nextToScaleIn(group: Group): Member | undefined {
+  const size = zoneSizes(group);
   return [...group.members.values()]
     .filter((member) => member.lifecycleState === "InService" && !member.protectedFromScaleIn)
-    .sort((a, b) => a.launchedAt.getTime() - b.launchedAt.getTime())[0];
+    .sort(
+      (a, b) => size(b.zone) - size(a.zone) || a.launchedAt.getTime() - b.launchedAt.getTime(),
+    )[0];
 }
 
 /** Sets the desired capacity. @throws {AwsError} ValidationError outside the group's sizes. */

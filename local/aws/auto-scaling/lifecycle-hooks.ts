@@ -20,6 +20,8 @@ export interface AutoScalingTimings {
   readonly healthCheckSeconds: number;
   /** How long a status check may fail before the group replaces the instance. AWS says "a few minutes". */
   readonly impairedSeconds: number;
+  /** Until `AZRebalance` acts on uneven zones. It has not been measured on AWS. */
+  readonly rebalanceSeconds: number;
   /** How long the API still lists a terminated instance. It has not been measured on AWS. */
   readonly listsTerminatedSeconds: number;
   /** Whether an instance whose launch is abandoned passes the terminate hooks. */

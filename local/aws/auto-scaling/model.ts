@@ -31,6 +31,7 @@ const TIMINGS: AutoScalingTimings = {
   eventLeadSeconds: 0,
   healthCheckSeconds: 30,
   impairedSeconds: 300,
+  rebalanceSeconds: 120,
   listsTerminatedSeconds: 30,
   terminateHooksAfterAbandon: true,
 };
@@ -182,6 +183,13 @@ export class AutoScalingModel extends GroupRegistry {
   setLacksCapacity(groupName: string, lacksCapacity = true): void {
     const group = this.group(groupName);
     group.lacksCapacity = lacksCapacity;
+    this.#fleet.reconcile(group);
+  }
+
+  /** EC2 has no instances for a group in these zones, and has some in the others. */
+  setExhaustedZones(groupName: string, zones: readonly string[]): void {
+    const group = this.group(groupName);
+    group.exhaustedZones = zones;
     this.#fleet.reconcile(group);
   }
 
