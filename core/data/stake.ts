@@ -41,3 +41,15 @@ export function strandedData(
 ): readonly HeldData[] {
   return stakeOf(held, { policy, isDrained: true }).items;
 }
+
+/**
+ * Whether healing may delete a replica's data with its failing node, since another replica has the same. A job says with
+ * `drover_leave_data = "false"` that its replicas differ, as shards do.
+ * @param runsElsewhere the task group has a replica on another node.
+ */
+export function isRedundant(
+  { leaveData }: Pick<HeldData, "leaveData">,
+  runsElsewhere: boolean,
+): boolean {
+  return runsElsewhere && leaveData !== false;
+}

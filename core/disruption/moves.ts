@@ -15,6 +15,7 @@ import type { NomadNodeId } from "../contracts/ids.ts";
 import type { HeldData } from "../contracts/stored/local-data.ts";
 import type { PlannedMove } from "../contracts/stored/table.ts";
 import { redact } from "../contracts/util/text.ts";
+import { isRedundant } from "../data/stake.ts";
 import { hasData } from "../data/task-group.ts";
 import {
   isKeptService,
@@ -37,7 +38,7 @@ import {
 
 /** All that the disruption check knows about a node. */
 export interface Snapshot extends KeptVolumeContext {
-  /** Healing has given up on the node. A replica's local data then does not block the drain if other replicas exist. */
+  /** Healing has given up on the node. A replica's local data then does not block the drain if it `isRedundant`. */
   readonly isFailing: boolean;
   readonly services: readonly ServiceSnapshot[];
   /** The other nodes whose allocations are about to be moved or stopped. */
@@ -118,7 +119,7 @@ export function leftDataBlockersOf(
     const accounted = service?.group.hasNeverStarted ? [] : service?.group.localData;
     const left = data.localData.filter((each) => !accounted?.includes(each));
     const runsElsewhere = data.isReplicated && data.state === "moved";
-    if (left.length === 0 || (isFailing && runsElsewhere)) return [];
+    if (left.length === 0 || (isFailing && isRedundant(data, runsElsewhere))) return [];
     const cause = `${left.join(" and ")}, from an earlier allocation; unlike a rule, --accept-downtime gives up only this node's data`;
     return {
       group: { ...data, name: data.group },
@@ -234,8 +235,8 @@ function lostData(
   policy: DisruptionPolicy,
 ): Blocked | undefined {
   if (own[0]?.jobType !== "service") return undefined;
-  const isReplicated = isFailing && healthy.some((replica) => replica.nodeId !== nodeId);
-  if (isReplicated) return undefined;
+  const runsElsewhere = healthy.some((replica) => replica.nodeId !== nodeId);
+  if (isFailing && isRedundant(group.overrides, runsElsewhere)) return undefined;
   const local = localDataBlocker(group, policy);
   if (local || group.disk !== "migrate") return local;
   if (!own.every(isLive))

@@ -534,3 +534,12 @@ it.each([
     expect(leftDataBlockersOf([data], { services: [], isFailing })).toHaveLength(count);
   },
 );
+
+it("left data of a job with drover_leave_data=false keeps a failing node", () => {
+  const data = { jobId: "db", localData: ["host path /srv"], isReplicated: true, state: "moved" };
+  const blockers = leftDataBlockersOf([{ ...data, leaveData: false }], {
+    services: [],
+    isFailing: true,
+  });
+  expect(blockers).toMatchObject([{ blocker: "local-data" }]);
+});
