@@ -1,8 +1,15 @@
-import { AutoScalingClient, paginateDescribeScheduledActions } from "@aws-sdk/client-auto-scaling";
-import { hasWeights, listGroups } from "../../core/clients/aws/auto-scaling.ts";
+import {
+  AutoScalingClient,
+  type AutoScalingGroup,
+  paginateDescribeScheduledActions,
+} from "@aws-sdk/client-auto-scaling";
+import { hasWeights, listGroups, readScalingGroup } from "../../core/clients/aws/auto-scaling.ts";
 import { readScalingPolicies } from "../../core/clients/aws/group-sizes.ts";
 import { sdkCall } from "../../core/clients/aws/sdk.ts";
+import { countsTowardsSize } from "../../core/cluster/group-size.ts";
 import type { Group } from "../../core/contracts/config/groups.ts";
+import type { Config } from "../../core/contracts/config/index.ts";
+import { ZONE_REBALANCING } from "../../core/contracts/config/zone-rebalancing.ts";
 import { quoted } from "../../core/contracts/util/text.ts";
 import { ok, type Result, wrong } from "./finding.ts";
 
@@ -41,4 +48,38 @@ export async function checkScaling({ name, capacity }: Group): Promise<Result[]>
   return results.length > 0
     ? results
     : [ok("no scaling policy competes with Drover's capacity setting")];
+}
+
+/** Notes uneven zones that Auto Scaling will not even out, and an attached group in which it would terminate nodes for that. */
+export function checkZones(
+  found: AutoScalingGroup,
+  { cluster }: Pick<Config, "cluster">,
+): Result[] {
+  const { AvailabilityZones: zones = [] } = found;
+  if (zones.length < 2) return [];
+  const group = readScalingGroup(found);
+  if (!group.suspendedProcesses.includes(ZONE_REBALANCING)) {
+    if (cluster) return [];
+    return [
+      ok(
+        `when its zones are uneven, ${ZONE_REBALANCING} terminates nodes, also those with batch jobs or local data. To prevent that:`,
+        `aws autoscaling suspend-processes --auto-scaling-group-name ${quoted(group.name)} --scaling-processes ${ZONE_REBALANCING}`,
+      ),
+    ];
+  }
+  const members = group.members.filter(countsTowardsSize);
+  const sizeOf = (zone: string | undefined): number =>
+    members.filter((each) => each.zone === zone).length;
+  const sizes = zones.map(sizeOf);
+  const [fewest, most] = [Math.min(...sizes), Math.max(...sizes)];
+  const surplus = members.find(({ zone }) => sizeOf(zone) === most);
+  // With instance weights, Auto Scaling balances units and not instances.
+  if (!surplus || most - fewest < 2 || hasWeights(found)) return [];
+  const counts = zones.map((zone) => `${sizeOf(zone)} in ${zone}`).join(", ");
+  return [
+    ok(
+      `its zones are uneven (${counts}), and ${ZONE_REBALANCING} is suspended. Replace Nodes moves a node to the emptiest zone:`,
+      `drover run replace-nodes ${surplus.instanceId} --reason "uneven zones"`,
+    ),
+  ];
 }

@@ -23,10 +23,11 @@ import {
 } from "../../core/contracts/config/hooks.ts";
 import { type Config, endpointsOf } from "../../core/contracts/config/index.ts";
 import { watchedIn } from "../../core/contracts/config/watched.ts";
-import { lifecycleOf } from "../../core/contracts/lifecycle.ts";
+import { lifecycleOf, NEEDED_PROCESSES } from "../../core/contracts/lifecycle.ts";
 import { explain } from "../../views/errors.ts";
 import { formatDuration } from "../../views/format.ts";
 import { ok, type Result, unsure, wrong } from "./finding.ts";
+import { checkZones } from "./scaling.ts";
 
 type Group = Config["groups"][number];
 
@@ -94,6 +95,7 @@ export async function checkGroup(
         ),
       ),
     ...checkSettings(group, config, found),
+    ...checkZones(found, config),
     ...(isRefreshing
       ? [ok("an instance refresh is in progress: voluntary drains wait until it ends")]
       : []),
@@ -131,8 +133,6 @@ export function checkTerminateHook(
   return ok(`${hook.name} holds instances while they are drained`);
 }
 
-/** While any of these Auto Scaling processes is suspended, Drover replaces nothing. */
-const REQUIRED_PROCESSES = ["Launch", "Terminate", "HealthCheck", "ReplaceUnhealthy"];
 /** How long Drover keeps repeating its request for a replacement. */
 const REPLACEMENT_RETRY_SECONDS = 3_600;
 
@@ -149,7 +149,7 @@ export function checkSettings(
   }
   const suspended = (found.SuspendedProcesses ?? [])
     .flatMap(({ ProcessName }) => ProcessName ?? [])
-    .filter((process) => REQUIRED_PROCESSES.includes(process))
+    .filter((process) => NEEDED_PROCESSES.includes(process))
     .join(" ");
   if (suspended) {
     const command = `aws autoscaling resume-processes --auto-scaling-group-name ${name} --scaling-processes ${suspended}`;

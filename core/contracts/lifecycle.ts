@@ -71,3 +71,11 @@ export function isHeldForDrain({ lifecycleState }: Member): boolean {
   const { stage, hooks } = lifecycleOf(lifecycleState);
   return stage === "terminating" && (hooks === "before" || hooks === "waiting");
 }
+
+/** If one of these processes is suspended, Auto Scaling does not replace an instance completely. */
+export const NEEDED_PROCESSES: readonly string[] = [
+  "Launch",
+  "Terminate",
+  "HealthCheck",
+  "ReplaceUnhealthy",
+];

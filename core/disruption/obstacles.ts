@@ -1,10 +1,7 @@
 import type { ScalingGroup } from "../cluster/ports/aws.ts";
 import type { Subject } from "../cluster/subject.ts";
-import { isInService } from "../contracts/lifecycle.ts";
+import { isInService, NEEDED_PROCESSES } from "../contracts/lifecycle.ts";
 import { outage, serverOutage } from "../health/outage.ts";
-
-/** If one of these is suspended, Auto Scaling does not replace an instance completely. */
-const NEEDED_PROCESSES = ["Launch", "Terminate", "HealthCheck", "ReplaceUnhealthy"];
 
 /**
  * What blocks a voluntary replacement of this node: an outage, or the state of its group. Checked before each action, because

@@ -4,6 +4,7 @@ import { withPlatformToken } from "../../core/contracts/config/index.ts";
 import { deliveryOf } from "../../core/contracts/config/notifications.ts";
 import { jobsPath } from "../../core/contracts/config/platform.ts";
 import { hasKeptVolumes } from "../../core/contracts/config/volumes.ts";
+import { suspendsZoneRebalancing } from "../../core/contracts/config/zone-rebalancing.ts";
 import type { FunctionName } from "../../core/contracts/functions.ts";
 import { ROTATION_SOURCE, restartDocument } from "../../core/contracts/names.ts";
 import { clusterSecrets } from "../../core/contracts/stored/first-start.ts";
@@ -152,6 +153,11 @@ export const FUNCTION_PERMISSIONS: Readonly<
       resizeGroups(
         scope,
         config.groups.filter(({ capacity }) => capacity),
+      ),
+      may.onGroups(
+        scope,
+        { groups: config.groups.filter((group) => suspendsZoneRebalancing(config, group)) },
+        "autoscaling:SuspendProcesses",
       ),
       // It reads which nodes the flows work on, and which groups are rolled.
       may.useTable(table, "dynamodb:BatchGetItem", "dynamodb:Query"),

@@ -2,6 +2,7 @@ import { hash } from "node:crypto";
 import { asPortError } from "../../core/cluster/failed-calls.ts";
 import { jobName } from "../../core/cluster/job-names.ts";
 import type { BlockedEvaluation } from "../../core/cluster/picture.ts";
+import { suspendsZoneRebalancing } from "../../core/contracts/config/zone-rebalancing.ts";
 import type { Message } from "../../core/contracts/events/messages.ts";
 import { METRICS } from "../../core/contracts/names.ts";
 import type { CapacityItem, WaitingJob } from "../../core/contracts/stored/capacity.ts";
@@ -29,6 +30,7 @@ import { scaleIn } from "./scale-in.ts";
 import { type Candidate, dueAt } from "./shrink.ts";
 import { sitesIn } from "./sites.ts";
 import { readForShrinking, readSurvey, type ShrinkSurvey, type Survey } from "./survey.ts";
+import { suspendZoneRebalancing } from "./zone-rebalancing.ts";
 
 /** The interval between checks for waiting jobs, if a group has `capacity`. */
 const CHECK_SECONDS = 10;
@@ -146,6 +148,11 @@ async function run(
         ]
       : [surveyGap, shrinkReads];
   const { unneeded, kept, restarted } = await scaleIn(pass, scaleUps, noShrinkReason, shrinkSurvey);
+  pass.begin("suspend AZRebalance");
+  for (const nodeGroup of managed) {
+    if (suspendsZoneRebalancing(scaler.config, nodeGroup.config))
+      await suspendZoneRebalancing(pass, nodeGroup);
+  }
   pass.record = {
     ...pass.record,
     checkedAt: survey.now,

@@ -30,7 +30,7 @@ import {
   observe,
   type QueueHandler,
 } from "../runtime/handler.ts";
-import { createTablePorts } from "./clients/aws.ts";
+import { createSuspendProcess, createTablePorts } from "./clients/aws.ts";
 import { createPoolsNomad } from "./clients/nomad.ts";
 import { scalePools } from "./flow.ts";
 import type { Scaler } from "./ports.ts";
@@ -114,6 +114,7 @@ export async function composeScaler(
       };
     }),
     groups: createGroupSizes(autoScaling),
+    suspendProcess: createSuspendProcess(autoScaling),
     templates: createLaunchTemplates(autoScaling, openClient(EC2Client), clock),
     restarts: createRestartLog(documents, table, clock),
     inventory: createDataInventory(documents, table),

@@ -4,7 +4,7 @@ import type { LaunchTemplates } from "../../core/cluster/ports/aws.ts";
 import type { Nomad } from "../../core/cluster/ports/cluster.ts";
 import type { Ports, RestartLog } from "../../core/cluster/ports/index.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
-import type { NodeId } from "../../core/contracts/ids.ts";
+import type { GroupName, NodeId } from "../../core/contracts/ids.ts";
 import type { CapacityItem } from "../../core/contracts/stored/capacity.ts";
 import type { FailedScaling } from "../../core/contracts/stored/sweep-item.ts";
 import type { Line } from "../../core/engine/engine.ts";
@@ -29,6 +29,8 @@ export interface ScalePorts
   /** The clients for rebalancing. They connect at the first call. */
   servers(): Promise<Pick<Ports, "nomad" | "consul" | "pingVault">>;
   readonly groups: GroupSizes;
+  /** Suspends one of a group's Auto Scaling processes. */
+  suspendProcess(group: GroupName, process: string): Promise<void>;
   readonly templates: LaunchTemplates;
   readonly restarts: Pick<RestartLog, "recent">;
   readonly record: Records<"capacity", CapacityItem>;

@@ -223,8 +223,8 @@ export function recentRestarts({ before, now }: Survey): NonNullable<CapacityIte
 const MAX_UNNEEDED = 300;
 
 /**
- * Picks candidates in their order, down to the group's minimum, and only from its fullest zones: otherwise Auto Scaling would
- * restore the balance by terminating an instance of its own choice.
+ * Picks candidates in their order, down to the group's minimum, and only from its fullest zones. That keeps the group spread, and
+ * gives `AZRebalance`, where it runs, no reason to terminate an instance of its own choice.
  * @param alreadyPicked the candidates that were picked before, of any group.
  * @param blockers gets the reason for each candidate that is not picked.
  */

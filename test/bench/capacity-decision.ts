@@ -162,6 +162,7 @@ const ports: ScalePorts = {
     },
     protect: nothing,
   },
+  suspendProcess: nothing,
   templates: { outdated: async () => new Set() },
   restarts: { recent: async () => [] },
   inventory: { read: async () => new Map() },

@@ -1,5 +1,7 @@
+import { AutoScalingClient } from "@aws-sdk/client-auto-scaling";
 import { afterAll, beforeAll, beforeEach, expect, it, vi } from "vitest";
-import { checkScaling } from "../../cli/doctor/scaling.ts";
+import { checkScaling, checkZones } from "../../cli/doctor/scaling.ts";
+import { listGroups } from "../../core/clients/aws/auto-scaling.ts";
 import { Group } from "../../core/contracts/config/groups.ts";
 import { startAwsFace } from "../../local/aws/http.ts";
 import { AwsModel } from "../../local/aws/model.ts";
@@ -45,4 +47,24 @@ it("the doctor finds what else sets the size of a group with capacity", async ()
     { text: expect.stringContaining("weighted units") },
   ]);
   expect(await checkScaling(Group.parse({ name: "batch" }))).toEqual([]);
+});
+
+it.each([
+  ["attached", { zones: "ab", nodes: "ab" }, /suspend-processes .* AZRebalance$/],
+  ["one-zone", { zones: "a", nodes: "aa" }, undefined],
+  ["created", { zones: "ab", nodes: "aa", cluster: {} }, undefined],
+  ["even", { zones: "ab", nodes: "abb", isSuspended: true }, undefined],
+  ["uneven", { zones: "abc", nodes: "abb", isSuspended: true }, /replace-nodes SECOND /],
+  ["weighted", { zones: "abc", nodes: "abb", isSuspended: true, unit: "vcpu" }, undefined],
+])("the doctor's note on the zones of the group %s", async (name, shape, fix) => {
+  const instances = [...shape.nodes].map((zone) => ({ zone }));
+  const group = aws.autoScaling.createGroup({ name, zones: [...shape.zones], instances });
+  group.desiredCapacityType = shape.unit;
+  if (shape.isSuspended) aws.autoScaling.suspendProcesses(name, ["AZRebalance"]);
+  const [, second] = group.members.keys();
+  const [described] = await listGroups(new AutoScalingClient({}), [name]);
+  const found = checkZones(described, shape);
+  expect(found.map((each) => [each.state, each.fix.replace(second, "SECOND")])).toEqual(
+    fix ? [["ok", expect.stringMatching(fix)]] : [],
+  );
 });

@@ -100,6 +100,19 @@ it("the group has room for a standby, and only there may a drain change the size
   expect(await resize("production-default")).toBe("denied");
 });
 
+it.each([
+  ["database", "denied"],
+  ["servers", "denied"],
+  ["default", "allowed"],
+])(
+  "scale-pools may suspend processes only in a pool with capacity: %s is %s",
+  async (pool, answer) => {
+    const scaler = roles.find(({ title }) => /scale-?pools/i.test(title));
+    const group = `arn:aws:autoscaling:${config.region}:${config.account}:autoScalingGroup:1:autoScalingGroupName/production-${pool}`;
+    expect(await decide(scaler, "autoscaling:SuspendProcesses", group)).toBe(answer);
+  },
+);
+
 it("a join may read the status checks of a new machine", async () => {
   const join = roles.find(({ title }) => /join-?client/i.test(title));
   expect(await decide(join, "ec2:DescribeInstanceStatus", "*")).toBe("allowed");

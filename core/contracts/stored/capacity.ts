@@ -99,6 +99,8 @@ const ScalingGroupState = z.object({
   noCapacityAt: Instant.optional(),
   /** Set while Drover is lowering the group's size: see `lowerSize`. */
   protection: Protection.optional(),
+  /** When Drover suspended the group's `AZRebalance`, or found it suspended. Drover does not suspend it again. */
+  zoneRebalancingSuspendedAt: Instant.optional(),
   /** The reason for not shrinking that was last written to the journal. */
   notShrinking: z.object({ why: z.string(), at: Instant }).optional(),
   /** The action that Drover would have taken, as last journalled in observe mode. */

@@ -1,3 +1,4 @@
+import { type AutoScalingClient, SuspendProcessesCommand } from "@aws-sdk/client-auto-scaling";
 import {
   type DynamoDBDocumentClient,
   QueryCommand,
@@ -87,3 +88,14 @@ export function createTablePorts(
 
 const IndexEntry = NodeItem.pick({ nodeId: true });
 const SweepScalings = SweepMemory.pick({ failedScalings: true });
+
+/** Separate from `GroupSizes`, since only scale-pools has the permission to suspend a process. */
+export function createSuspendProcess(client: AutoScalingClient): ScalePorts["suspendProcess"] {
+  return async (AutoScalingGroupName, process) => {
+    const command = new SuspendProcessesCommand({
+      AutoScalingGroupName,
+      ScalingProcesses: [process],
+    });
+    await sdkCall("auto-scaling", "autoscaling:SuspendProcesses", () => client.send(command));
+  };
+}

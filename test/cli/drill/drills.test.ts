@@ -86,7 +86,7 @@ it.each([
   ["server", "servers", /not recovered after 30\d s: .*has not been replaced/],
 ])("%s fails with launches suspended", async (name, pool, text) => {
   const { world, drill } = await startDrills();
-  world.aws.autoScaling.suspendProcesses(`drill-${pool}`, ["Launch"]);
+  world.aws.autoScaling.suspendProcesses(`drill-${pool}`, ["AZRebalance", "Launch"]);
   const result = await drill(name, "--yes", "--within", "5m");
   expect(result).toMatchObject(outcome(1, text));
   expect(result.stderr).toContain("the group has suspended Launch");
