@@ -34,7 +34,12 @@ import {
   WatchItem,
 } from "../../core/contracts/stored/rotation-item.ts";
 import { RunItem, RunLine } from "../../core/contracts/stored/run-item.ts";
-import { SERVER_HEALTH_ITEM, ServerHealth } from "../../core/contracts/stored/server-health.ts";
+import {
+  SERVER_HEALTH_ITEM,
+  SERVER_PROTECTION_ITEM,
+  ServerHealth,
+  ServerProtection,
+} from "../../core/contracts/stored/server-health.ts";
 import {
   SERVICES_ITEM,
   SERVICES_SEEN_ITEM,
@@ -110,6 +115,7 @@ const KINDS: readonly (readonly [{ readonly pk: string; readonly sk?: string }, 
   [CONTROL_ITEM, ModeItem],
   [SWEEP_ITEM, SweepItem],
   [SERVER_HEALTH_ITEM, ServerHealth],
+  [SERVER_PROTECTION_ITEM, ServerProtection],
   [WATCH_ITEM, WatchItem],
   [JOBS_ITEM, JobsItem],
   [SERVICES_ITEM, ServicesItem],

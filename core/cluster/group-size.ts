@@ -25,7 +25,7 @@ export interface SizedGroup extends ScalingGroup {
 }
 
 /** An instance whose launch had begun shows up in its group within this time. */
-const LATE_LAUNCH_SECONDS = 30;
+export const LATE_LAUNCH_SECONDS = 30;
 /** How long a surplus may last: Auto Scaling may let an instance pass its launch hook before it terminates it. */
 const SURPLUS_SECONDS = 3_600;
 
@@ -51,7 +51,7 @@ export async function lowerSize(
   now: Date,
 ): Promise<{ readonly protection?: Protection; readonly isLowered?: true }> {
   const serving = group.members.filter(isInService);
-  const unprotected = idsOf(serving.filter((each) => !each.protectedFromScaleIn));
+  const unprotected = instanceIdsOf(serving.filter((each) => !each.protectedFromScaleIn));
   if (!protection) return to === undefined ? {} : { protection: { ids: unprotected } };
   const { ids, loweredAt } = protection;
   if (!loweredAt) {
@@ -67,7 +67,7 @@ export async function lowerSize(
   if (seconds < (hasSurplus ? SURPLUS_SECONDS : LATE_LAUNCH_SECONDS)) return { protection };
   if (hasSurplus) await sizes.setSize(group.name, Math.min(present, group.maxSize));
   const protectedByDrover = serving.filter((each) => ids.includes(each.instanceId));
-  await sizes.protect(group.name, idsOf(protectedByDrover), false);
+  await sizes.protect(group.name, instanceIdsOf(protectedByDrover), false);
   return {};
 }
 
@@ -86,6 +86,6 @@ export function inFullestZones<Member extends GroupMember>(members: readonly Mem
   return zones.filter(({ length }) => length === fullest).flat();
 }
 
-function idsOf(members: readonly GroupMember[]): InstanceId[] {
+export function instanceIdsOf(members: readonly GroupMember[]): InstanceId[] {
   return members.map(({ instanceId }) => instanceId);
 }

@@ -29,6 +29,7 @@ export function drainServerPermissions(scope: Construct, deployment: Deployment)
       scope,
       deployment,
       "autoscaling:SetInstanceHealth",
+      "autoscaling:SetInstanceProtection",
       "autoscaling:TerminateInstanceInAutoScalingGroup",
     ),
     may.describe("ec2:DescribeInstanceStatus"),

@@ -17,6 +17,7 @@ import {
 } from "../../core/servers/quorum.ts";
 import { readClientVersions } from "../../core/servers/versions.ts";
 import { diagnose, type Fault, healthOf } from "./diagnose.ts";
+import { releaseServers } from "./protection.ts";
 
 type Checker = Omit<Worker, "flow">;
 
@@ -47,6 +48,7 @@ export async function checkServers(checker: Checker): Promise<void> {
     findDeadPeers(quorum, checker).then(start),
     updateDnsRecords(quorum, checker),
     updateAutopilot(quorum, checker),
+    mayAct(checker).then((may) => (may ? releaseServers(ports) : undefined)),
     examine(quorum, checker, failures.length === 0).then(start),
   ]);
   const failure = results.find((each) => each.status === "rejected")?.reason ?? failures[0];

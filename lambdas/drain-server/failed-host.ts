@@ -8,6 +8,7 @@ import { noteServerFaults } from "../../core/servers/state.ts";
 import { quorumOf } from "../../core/servers/steps.ts";
 import { describeFailedStatusCheck } from "./diagnose.ts";
 import { checkCircuitBreaker } from "./heal.ts";
+import { isProtectedByOwner } from "./protection.ts";
 
 const POLL_SECONDS = 30;
 /** How long to wait for the failed host to recover. A recovery loses no data, whereas a restore does. */
@@ -47,7 +48,7 @@ export async function replaceFailedHost(pass: ServerPass): Promise<StepResult> {
       `${why}; Drover gives the only server ${TOLERANCE_SECONDS / 60} min to recover`,
     );
   const obstacle =
-    (server.protectedFromScaleIn
+    ((await isProtectedByOwner(pass, server))
       ? "it is protected from scale-in (without the protection, Drover terminates it and restores the last snapshots)"
       : undefined) ??
     (await checkRecentSnapshots(pass, since)) ??

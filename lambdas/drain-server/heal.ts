@@ -17,6 +17,7 @@ import {
 import { quorumOf } from "../../core/servers/steps.ts";
 import { checkVersionsMayJoin } from "../../core/servers/versions.ts";
 import { diagnose, type Fault } from "./diagnose.ts";
+import { isProtectedByOwner } from "./protection.ts";
 import {
   awaitReplacement,
   cancelReplacement,
@@ -91,7 +92,7 @@ function noteFault(pass: ServerPass, fault: Fault | undefined): Date {
 async function replace(pass: ServerPass, server: Server, { why }: Fault): Promise<StepResult> {
   const quorum = quorumOf(pass);
   const obstacle =
-    checkMayReplace(pass, server) ??
+    (await checkMayReplace(pass, server)) ??
     (await checkNoServerJoining(pass)) ??
     (await checkVersionsMayJoin(quorum, quorum.launches)) ??
     (await checkCircuitBreaker(pass)) ??
@@ -108,9 +109,9 @@ async function replace(pass: ServerPass, server: Server, { why }: Fault): Promis
  * Unlike a roll, a repair does not wait until the other servers are healthy: two faulty servers would deadlock. A replacement
  * only adds a voter, and the terminate hook holds the faulty server until enough others are healthy.
  */
-function checkMayReplace(pass: ServerPass, { protectedFromScaleIn }: Server): string | undefined {
+async function checkMayReplace(pass: ServerPass, server: Server): Promise<string | undefined> {
   const { replacementFailedAt: failedAt } = pass.healing;
-  if (protectedFromScaleIn)
+  if (await isProtectedByOwner(pass, server))
     return "it is protected from scale-in (remove the protection to have it replaced)";
   if (failedAt && secondsBetween(failedAt, pass.now) < BREAKER_SECONDS) {
     const until = formatTime(addSeconds(failedAt, BREAKER_SECONDS));

@@ -8,6 +8,7 @@ import type { ServerPass } from "../../core/servers/state.ts";
 import { noteReplacementFailed, noteReplacementOrder } from "../../core/servers/state.ts";
 import { quorumOf, wait } from "../../core/servers/steps.ts";
 import { checkVaultFailoverVersion, checkVersionsMayJoin } from "../../core/servers/versions.ts";
+import { protectServers } from "./protection.ts";
 
 /*
  * Drover replaces a server by marking it unhealthy. The group launches the replacement first, and terminates the old server
@@ -79,8 +80,13 @@ export async function awaitReplacement(pass: ServerPass): Promise<StepResult> {
   return failReplacement(pass, NO_REPLACEMENT);
 }
 
+/** Takes the mark back, unless the replacement is in service: the marked server is then the right instance to terminate. */
 export async function cancelReplacement(pass: ServerPass): Promise<void> {
-  if (!isMarkedUnhealthy(pass)) return;
+  const { members, wanted } = quorumOf(pass);
+  const serving = members.filter(isInService);
+  const isReplaced = serving.filter(({ healthy }) => healthy).length >= wanted;
+  if (!isMarkedUnhealthy(pass) || isReplaced) return;
+  await protectServers(pass, serving);
   await pass.act("told Auto Scaling to keep the server", () =>
     pass.ports.autoScaling.setHealthy(pass.instanceId),
   );

@@ -5,8 +5,9 @@ import { ServiceDiscoveryClient } from "@aws-sdk/client-servicediscovery";
 import { listGroups, readScalingGroup } from "../../core/clients/aws/auto-scaling.ts";
 import { createServerDnsRecords } from "../../core/clients/aws/cloud-map.ts";
 import { terminateInstances } from "../../core/clients/aws/ec2.ts";
+import { createGroupSizes } from "../../core/clients/aws/group-sizes.ts";
 import { sendCommand } from "../../core/clients/aws/run-command.ts";
-import { putServerHealth } from "../../core/clients/aws/server-health.ts";
+import { createProtectedServers, putServerHealth } from "../../core/clients/aws/server-health.ts";
 import { SnapshotStore } from "../../core/clients/aws/snapshots.ts";
 import { once } from "../../core/clients/cache.ts";
 import { CONSUL } from "../../core/clients/consul/api.ts";
@@ -61,6 +62,9 @@ export async function connectServerFlow(wiring: Wiring): Promise<Connections> {
     newestSnapshot: (product) => snapshots.newest(product),
     name: createServerDnsRecords(openClient(ServiceDiscoveryClient), serversService),
     report: (health) => putServerHealth(wiring.documents, wiring.table, health),
+    protect: (ids, isProtected) =>
+      createGroupSizes(autoScaling).protect(serversGroup(config), ids, isProtected),
+    protectedByDrover: createProtectedServers(wiring.documents, wiring.table),
   };
   return {
     ...connectInstances(wiring),

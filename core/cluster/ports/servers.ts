@@ -1,5 +1,5 @@
 import type { InstanceId } from "../../contracts/ids.ts";
-import type { ServerHealth } from "../../contracts/stored/server-health.ts";
+import type { ServerHealth, ServerProtection } from "../../contracts/stored/server-health.ts";
 import type { Product, Snapshot } from "../../contracts/stored/snapshots.ts";
 import type { ScalingGroup } from "./aws.ts";
 import type { NodeDisk } from "./cluster.ts";
@@ -75,6 +75,18 @@ export interface Servers {
   readonly name: ServerDnsRecords;
   /** Replaces the stored health of the servers. */
   report(health: ServerHealth): Promise<void>;
+  /** Sets or clears scale-in protection. Allowed only for drain-server. */
+  protect(ids: readonly InstanceId[], isProtected: boolean): Promise<void>;
+  readonly protectedByDrover: ProtectedServers;
+}
+
+/** Tells Drover's scale-in protection from an owner's. */
+export interface ProtectedServers {
+  read(): Promise<readonly InstanceId[]>;
+  /** @param decide returns undefined to store nothing. It is called again after a concurrent update. */
+  update(
+    decide: (stored: ServerProtection | undefined) => Promise<ServerProtection | undefined>,
+  ): Promise<void>;
 }
 
 /** The DNS records of `servers.<name>.internal`. Changes take some seconds, and can be repeated. */

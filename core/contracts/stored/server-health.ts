@@ -7,6 +7,12 @@ import { PRODUCTS } from "./snapshots.ts";
 /** The item into which drain-server writes the result of its check, every minute. */
 export const SERVER_HEALTH_ITEM = { pk: "control", sk: "servers" } as const;
 
+export const SERVER_PROTECTION_ITEM = { pk: "control", sk: "server-protection" } as const;
+
+/** The servers that Drover protects from scale-in, since it has taken a replacement back. Stored before they are protected. */
+export const ServerProtection = z.object({ ids: z.array(InstanceId).readonly(), at: Instant });
+export type ServerProtection = z.output<typeof ServerProtection>;
+
 const AgentHealth = z.object({
   /** The agent's role in Raft. Unknown while there is no leader. */
   role: z.enum(["leader", "voter", "non-voter"]).optional(),
