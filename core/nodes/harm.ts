@@ -21,7 +21,7 @@ export function describeHarm({ harm = [], restarts = [] }: Progress): string | u
     const jobs = some.map(({ job, accepted }) =>
       accepted && kind !== "killed" ? `${job} (accepted)` : job,
     );
-    return `${HARM_TEXTS[kind]}: ${jobs.join(", ")}`;
+    return `${HARM_TEXTS[kind]}: ${[...new Set(jobs)].join(", ")}`;
   });
   const restarted = restarts.map(({ job, group, gapSeconds }) => {
     const gap = gapSeconds === undefined ? "" : `, down for ${gapSeconds} s`;
@@ -29,6 +29,15 @@ export function describeHarm({ harm = [], restarts = [] }: Progress): string | u
   });
   if (restarted.length > 0) parts.push(`restarted: ${restarted.join(", ")}`);
   return parts.join("; ") || undefined;
+}
+
+/** Combines what `describeHarm` has said of several nodes into one text for each kind of harm. */
+export function mergeHarms(texts: readonly string[]): string[] {
+  const parts = texts.flatMap((text) => text.split("; "));
+  return [...Map.groupBy(parts, (part) => /^.*?: /.exec(part)?.[0] ?? "")].map(([kind, some]) => {
+    const jobs = some.flatMap((part) => part.slice(kind.length).split(", "));
+    return kind + [...new Set(jobs)].join(", ");
+  });
 }
 
 /** Whether a job was harmed although no request allowed that. */

@@ -1,10 +1,11 @@
+import { instanceIdsOf } from "../cluster/group-size.ts";
 import type { GroupMember } from "../cluster/ports/aws.ts";
 import type { NodeId } from "../contracts/ids.ts";
 import { PRODUCTS } from "../contracts/stored/snapshots.ts";
 import { PortError } from "../engine/ports/index.ts";
 import { idsOf } from "./follow.ts";
 import { forecastOf } from "./forecast.ts";
-import { groupOf, instanceIdsOf } from "./group.ts";
+import { groupOf } from "./group.ts";
 import { healthOf } from "./replacements.ts";
 import { orError, type Roll } from "./roll.ts";
 import { inProgress, keepsFallback } from "./window.ts";

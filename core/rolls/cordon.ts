@@ -1,4 +1,5 @@
 import { isDeepStrictEqual } from "node:util";
+import { instanceIdsOf } from "../cluster/group-size.ts";
 import { isIngress, jobName } from "../cluster/job-names.ts";
 import type { BlockedEvaluation } from "../cluster/picture.ts";
 import type { GroupMember } from "../cluster/ports/aws.ts";
@@ -13,10 +14,10 @@ import { again } from "../engine/engine.ts";
 import { PortError } from "../engine/ports/index.ts";
 import type { NodeRecord } from "../nodes/record.ts";
 import { statusOf } from "../nodes/status.ts";
-import { groupOf, instanceIdsOf, outdatedIn } from "./group.ts";
+import { groupOf, outdatedIn } from "./group.ts";
 import { isWatchDue, systemJobsOf } from "./guards.ts";
+import { awaitedOf } from "./new-instances.ts";
 import { orError, type Roll, type RunResult } from "./roll.ts";
-import { awaitedOf } from "./slots.ts";
 import { awaitsScaleOut, hasCapacity } from "./surge.ts";
 import type { RunRecord } from "./view.ts";
 import {

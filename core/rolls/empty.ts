@@ -1,3 +1,4 @@
+import { instanceIdsOf } from "../cluster/group-size.ts";
 import { entryOf } from "../contracts/config/group-names.ts";
 import { nodesOf } from "../contracts/config/groups.ts";
 import { isLaunching, isTerminating } from "../contracts/lifecycle.ts";
@@ -6,9 +7,8 @@ import { again, finish } from "../engine/engine.ts";
 import { choose } from "./choose.ts";
 import { planCordon } from "./cordon.ts";
 import { awaitNodes } from "./follow.ts";
-import { findGroup, groupOf, instanceIdsOf, outdatedIn } from "./group.ts";
+import { findGroup, groupOf, outdatedIn } from "./group.ts";
 import { awaitSystemUpdates, refuseOrStop } from "./guards.ts";
-import { effectsOf } from "./outcome.ts";
 import type { Roll, RunResult } from "./roll.ts";
 import { beginNodes, describeSkipped, pendingMembers } from "./waves.ts";
 import { inProgress, MAX_CHECKED } from "./window.ts";
@@ -64,11 +64,10 @@ export function concludeEmptying(roll: Roll): RunResult {
     return again(POLL_SECONDS, "Auto Scaling is launching or terminating instances");
   const ended = roll.nodes.filter(({ hasFailed }) => !hasFailed);
   const removed = `${counted(ended.length, "instance")} terminated`;
-  const effects = effectsOf(roll.nodes);
   if (members.length === 0 && desiredCapacity === 0)
-    return finish("done", `${removed}, and the group is empty${effects}`);
+    return finish("done", `${removed}, and the group is empty`);
   const left =
     describeSkipped(roll) ||
     `a desired capacity of ${desiredCapacity} without instances: set it to 0`;
-  return finish("incomplete", `${removed}; left: ${left}${effects}`);
+  return finish("incomplete", `${removed}; left: ${left}`);
 }

@@ -7,7 +7,7 @@ import { CODES, type FreeSlots, PERSIST_BEFORE_ACTING } from "../contracts/store
 import { type Again, finish, waitFor } from "../engine/engine.ts";
 import { statusOf } from "../nodes/status.ts";
 import { type Asks, followed, isPickupOverdue, movesOf, secondsWaited } from "./drains.ts";
-import { effectsOf, statesOf } from "./outcome.ts";
+import { statesOf } from "./outcome.ts";
 import type { Roll, RunResult } from "./roll.ts";
 import type { RunRecord } from "./view.ts";
 
@@ -92,7 +92,7 @@ export function stopIfAsked(roll: Roll): RunResult | undefined {
       return record ? { ...node, ...movesOf(node, record, key, asks) } : node;
     }),
   });
-  return finish("stopped", `${why}${blocked && `; blocked: ${blocked}`}${effectsOf(roll.nodes)}`);
+  return finish("stopped", `${why}${blocked && `; blocked: ${blocked}`}`);
 }
 
 const WOULD_WAIT = "would wait for the disruption budget";
@@ -101,11 +101,9 @@ const WOULD_WAIT = "would wait for the disruption budget";
 export function concludeNodes({ nodes, asked, record, config }: Roll): RunResult {
   const failed = nodes.filter(({ hasFailed }) => hasFailed);
   const count = `${nodes.length - failed.length} of ${nodes.length} nodes`;
-  if (failed.length > 0)
-    return finish("incomplete", `${count}; ${statesOf(failed)}${effectsOf(nodes)}`);
+  if (failed.length > 0) return finish("incomplete", `${count}; ${statesOf(failed)}`);
   // heal-node answers a dry run with its diagnosis.
-  if (!asked.dryRun || asksOf(record, config).flow === "heal-node")
-    return finish("done", `${count}${effectsOf(nodes)}`);
+  if (!asked.dryRun || asksOf(record, config).flow === "heal-node") return finish("done", count);
   const blocked = nodes.filter(({ phase }) => phase === "blocked");
   const waiting = nodes.filter(({ phase }) => phase === "waiting");
   const verdict =

@@ -1,4 +1,5 @@
 import { isDowntimeTolerated, isJobListed } from "../cluster/job-names.ts";
+import type { Allocation } from "../cluster/ports/cluster.ts";
 import type { JobRef } from "../cluster/ports/workloads.ts";
 import { isLive, isSameGroup } from "../cluster/services.ts";
 import type { InstanceId } from "../contracts/ids.ts";
@@ -38,11 +39,17 @@ export function forecastOf(roll: Roll, id: InstanceId): "blocked" | "idle" | "mo
 
 /** Whether a drain of the node is known to restart a service with one replica. */
 export function wouldRestart(roll: Roll, id: InstanceId): boolean {
-  const found = orError(() => {
-    const [allocations = []] = roll.readEach("allocations", [id]);
-    return allocations
-      .filter((each) => each.jobType === "service" && isLive(each))
-      .some(({ outline }) => forecastMove(outline, 1, roll.policies.disruption).how === "restart");
-  });
-  return found === true;
+  return liveOn(roll, id, "service").some(
+    ({ outline }) => forecastMove(outline, 1, roll.policies.disruption).how === "restart",
+  );
+}
+
+export function runsBatchJob(roll: Roll, id: InstanceId): boolean {
+  return liveOn(roll, id, "batch").length > 0;
+}
+
+/** Empty if Nomad can't be read: the drain has its own check. */
+function liveOn(roll: Roll, id: InstanceId, type: Allocation["jobType"]): Allocation[] {
+  const all = orError(() => roll.readEach("allocations", [id]).flat());
+  return all instanceof PortError ? [] : all.filter((it) => it.jobType === type && isLive(it));
 }

@@ -38,7 +38,3 @@ function findGroupToPatch(roll: Roll): GroupToRoll | undefined {
 export function outdatedIn({ members, outdated }: GroupToRoll): GroupMember[] {
   return members.filter((each) => outdated.has(each.instanceId) && !isTerminating(each));
 }
-
-export function instanceIdsOf(members: readonly GroupMember[]): GroupMember["instanceId"][] {
-  return members.map(({ instanceId }) => instanceId);
-}

@@ -10,8 +10,8 @@ import { again, finish, secondsWaitedFor, waitFor } from "../engine/engine.ts";
 import { PortError } from "../engine/ports/index.ts";
 import { awaitNodes } from "./follow.ts";
 import { findGroup } from "./group.ts";
+import { replacementsOf, resetJoinTimeouts } from "./new-instances.ts";
 import { orError, type Roll, type RunResult, unlessDenied } from "./roll.ts";
-import { replacementsOf, resetJoinTimeouts } from "./slots.ts";
 import type { RunRecord } from "./view.ts";
 import { hasBegunToDrain } from "./window.ts";
 
@@ -60,7 +60,7 @@ export function runAhead(roll: Roll): RunRecord | undefined {
 }
 
 function hasBegun({ nodes = [], surge, patch }: RunRecord): boolean {
-  const isRaised = surge?.raiseTo !== undefined || Boolean(surge?.added.length);
+  const isRaised = surge?.raiseTo !== undefined || Boolean(surge?.count || surge?.added.length);
   return nodes.length > 0 || isRaised || patch?.beganAt !== undefined;
 }
 
@@ -90,7 +90,8 @@ export function stopIfLateAfterTrial(roll: Roll): RunResult | undefined {
 export function isOnTrial(roll: Roll): boolean {
   const { patch } = roll.record;
   const isUnderWay =
-    replacementsOf(roll.record).some(({ state }) => state !== "not-needed") ||
+    roll.surge.count > 0 ||
+    replacementsOf(roll.record).length > 0 ||
     roll.nodes.some((node) => !isReplaced(node) && hasBegunToDrain(node));
   return patch?.image !== undefined && !patch.verdict && isUnderWay;
 }

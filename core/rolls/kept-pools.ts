@@ -1,10 +1,10 @@
+import { instanceIdsOf } from "../cluster/group-size.ts";
 import type { ScalingGroup } from "../cluster/ports/aws.ts";
 import { policiesOf } from "../contracts/config/groups.ts";
 import type { GroupName, InstanceId } from "../contracts/ids.ts";
 import { isInService } from "../contracts/lifecycle.ts";
 import { type Finish, finish, secondsWaitedFor, waitFor } from "../engine/engine.ts";
 import { describeTakeover, statusOf } from "../nodes/status.ts";
-import { instanceIdsOf } from "./group.ts";
 import { healthOf } from "./replacements.ts";
 import type { Roll, RunOutcome, RunResult } from "./roll.ts";
 

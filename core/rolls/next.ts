@@ -1,3 +1,4 @@
+import { withoutPairing } from "../contracts/stored/run-item.ts";
 import { PERSIST_BEFORE_ACTING } from "../contracts/stored/table.ts";
 import { again, type Finish } from "../engine/engine.ts";
 import { PortError } from "../engine/ports/index.ts";
@@ -23,7 +24,7 @@ import {
   watchNewNodes,
 } from "./guards.ts";
 import { concludeKeptPools } from "./kept-pools.ts";
-import { named } from "./outcome.ts";
+import { named, withEffects } from "./outcome.ts";
 import { chooseImage, keepImage, revertOnly, settleImage } from "./patching.ts";
 import { awaitProbe, endProbe } from "./probe.ts";
 import { awaitNewNodes, beginNamedNodes, planReplacing } from "./replace.ts";
@@ -130,7 +131,7 @@ export type Next = {
  * pass reads the view, calls this, stores the record, and carries the actions out.
  */
 export function nextOf(view: RollView, record: RunRecord, now: Date): Next {
-  const roll = new Roll(view, { nodes: [], ...record }, now);
+  const roll = new Roll(view, withoutPairing({ nodes: [], ...record }), now);
   const decided = (): Pick<Next, "record" | "actions" | "notes"> => {
     const { record, actions, notes } = roll;
     return { record, actions, notes };
@@ -191,7 +192,9 @@ function recordRemainingOutdated(roll: Roll, result: Finish<RunOutcome>): Finish
 
 /** A run does not finish before its cordon is lifted, and the group has its former size. */
 function end(roll: Roll, result: Finish<RunOutcome>): RunResult {
-  if (!roll.record.surge && !roll.record.cordon) return result;
+  const { count, raiseTo, maximum, evacuate } = roll.surge;
+  if (!(count || raiseTo || maximum || evacuate || roll.record.cordon))
+    return { ...result, why: withEffects(result.why, roll.record) };
   roll.updateSurge({ ending: { outcome: result.outcome, why: result.why, at: roll.now } });
   return again(1, PERSIST_BEFORE_ACTING);
 }

@@ -1,5 +1,6 @@
 import type { RunDetail } from "../contracts/events/outcomes.ts";
 import type { RunNode } from "../contracts/stored/run-item.ts";
+import { mergeHarms } from "../nodes/harm.ts";
 import type { RunRecord } from "./view.ts";
 
 /** The record and the outcome's event have to stay small. */
@@ -46,16 +47,25 @@ export function withFewRestarts(nodes: readonly RunNode[]): RunNode[] {
   });
 }
 
-/** What the run did to jobs, to be appended to its outcome: the harm that the request has accepted, and each restart. */
-export function effectsOf(nodes: readonly RunNode[]): string {
-  const harms = nodes.flatMap(({ harm, hasFailed }) => (harm && !hasFailed ? `; ${harm}` : []));
-  const restarts = restartsOf(nodes).map(({ job, group, gapSeconds }) => {
-    const gap = gapSeconds === undefined ? "" : `, down for ${gapSeconds} s`;
-    return `${job} (group ${group}${gap})`;
+/**
+ * Appends what the run did to jobs: the harm that the request has accepted, and the restarts. Each list names a job once.
+ * @param why may quote the outcome of a node, with its restarts.
+ */
+export function withEffects(why: string, { nodes: old = [], surge }: RunRecord): string {
+  const nodes = [...old, ...(surge?.surplus ?? [])];
+  const harms = nodes.flatMap(({ harm, hasFailed }) => (harm && !hasFailed ? harm : []));
+  const byGroup = Map.groupBy(restartsOf(nodes), ({ job, group }) => `${job} (group ${group}`);
+  const restarts = [...byGroup].flatMap(([start, all]) => {
+    if (why.includes(` ${start},`) || why.includes(` ${start})`)) return [];
+    const gaps = all.flatMap(({ gapSeconds }) => gapSeconds ?? []);
+    const times = all.length > 1 ? `, ${all.length} times` : "";
+    return `${start}${times}${gaps.length > 0 ? `, down for ${gaps.join(" and ")} s` : ""})`;
   });
   const unnamed = nodes.reduce((sum, { unnamedRestarts = 0 }) => sum + unnamedRestarts, 0);
   const restarted = named(restarts, ", ", unnamed);
-  return [...new Set(harms), restarted && `; restarted: ${restarted}`].join("");
+  return [why, ...mergeHarms(harms), restarted && `restarted: ${restarted}`]
+    .filter(Boolean)
+    .join("; ");
 }
 
 /** The restarts as data for the outcome's event, with the outdated instances that a roll has left. */

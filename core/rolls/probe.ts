@@ -5,8 +5,8 @@ import { waitFor } from "../engine/engine.ts";
 import { mayProbe, UNPLACED_SECONDS } from "../health/probe.ts";
 import { statusOf } from "../nodes/status.ts";
 import { groupOf } from "./group.ts";
+import { proven } from "./new-instances.ts";
 import { type Roll, type RunResult, unlessDenied } from "./roll.ts";
-import { proven } from "./slots.ts";
 
 const POLL_SECONDS = 2;
 /** Longer than a probe of healing's and the roll's own take together. */

@@ -1,3 +1,4 @@
+import { instanceIdsOf } from "../cluster/group-size.ts";
 import { PERSIST_BEFORE_ACTING } from "../contracts/stored/table.ts";
 import { secondsBetween } from "../contracts/util/time.ts";
 import { isPartlyUpdated } from "../disruption/system-updates.ts";
@@ -6,11 +7,11 @@ import { PortError } from "../engine/ports/index.ts";
 import { planCordon } from "./cordon.ts";
 import { idsOf, isPreparing } from "./follow.ts";
 import { forecastOf } from "./forecast.ts";
-import { findGroup, instanceIdsOf, outdatedIn } from "./group.ts";
+import { findGroup, outdatedIn } from "./group.ts";
 import { describeModeHold, runAhead, systemJobsOf } from "./guards.ts";
+import { awaitedOf } from "./new-instances.ts";
 import { awaitJoins } from "./replacements.ts";
 import { orError, type Roll, type RunResult } from "./roll.ts";
-import { awaitedOf } from "./slots.ts";
 import { raiseSize, toDecrement } from "./surge.ts";
 import type { GroupToRoll } from "./view.ts";
 import { beginNodes } from "./waves.ts";
@@ -55,7 +56,7 @@ export function beginNamedNodes(roll: Roll): RunResult | undefined {
   const group = findGroup(roll);
   if (!isPreparing(roll.record)) return undefined;
   if (group && !describeModeHold(roll)) {
-    const isRaised = roll.surge.added.length > 0;
+    const isRaised = roll.surge.count > 0;
     const wait =
       (isRaised ? undefined : raiseSize(roll, countSurgeNeeded(roll, group))) ??
       awaitNewNodes(roll);

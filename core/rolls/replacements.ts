@@ -1,7 +1,7 @@
-import { countsTowardsSize } from "../cluster/group-size.ts";
-import type { GroupMember } from "../cluster/ports/aws.ts";
+import { instanceIdsOf } from "../cluster/group-size.ts";
 import type { InstanceId } from "../contracts/ids.ts";
 import { isInService, isTerminating } from "../contracts/lifecycle.ts";
+import type { Replacement } from "../contracts/stored/run-item.ts";
 import { CODES } from "../contracts/stored/table.ts";
 import { listed } from "../contracts/util/text.ts";
 import { secondsBetween } from "../contracts/util/time.ts";
@@ -9,34 +9,55 @@ import { type Again, waitFor } from "../engine/engine.ts";
 import type { Outcome } from "../nodes/record.ts";
 import { statusOf } from "../nodes/status.ts";
 import { findGroup, groupOf } from "./group.ts";
+import { joinLimitSeconds, newInstancesOf, proven } from "./new-instances.ts";
 import type { Roll, RunResult } from "./roll.ts";
-import { proven, replacementsOf, type Slot, settleSeconds, slotsOf, updateSlots } from "./slots.ts";
 import type { GroupToRoll, NodeParts } from "./view.ts";
 import { keepsFallback } from "./window.ts";
 
 const POLL_SECONDS = 5;
+/** Each healthy entry costs a read in every pass. The oldest show that the image has settled, and the newest are watched. */
+const KEPT_HEALTHY = { oldest: 10, newest: 40 };
 
-/** Assigns a replacement to each terminated node and each surge slot, and tracks the replacement until it is healthy. */
+/** Notes which old instances have ended, and tracks each new instance until it is healthy. */
 export function trackReplacements(roll: Roll): undefined {
+  const { record, now } = roll;
+  const { known } = record;
   const group = findGroup(roll);
-  if (!group) return;
-  assignReplacements(roll, group);
-  const troubles = troublesOf(roll, group);
-  updateSlots(roll, ({ replacement }, index) => {
-    if (!replacement || replacement.state === "not-needed") return replacement;
+  if (!group || !known) return;
+  const alive = new Set<string>(
+    instanceIdsOf(group.members.filter((each) => each.healthy && !isTerminating(each))),
+  );
+  const successor = { state: "not-needed", since: now } as const;
+  const nodes = roll.nodes.map((node) =>
+    node.successor || alive.has(node.nodeId) ? node : { ...node, successor },
+  );
+  roll.update({ nodes });
+  // While the host of a kept volume runs, its drain answers for the standby.
+  if (roll.policies.disruption.keptMounts && nodes.some(({ nodeId }) => alive.has(nodeId))) return;
+
+  const { added: before, count } = roll.surge;
+  const expendable = proven(record, group)
+    .slice(KEPT_HEALTHY.oldest, -(KEPT_HEALTHY.newest + count))
+    .filter(({ id }) => id && known.includes(id));
+  const kept = before.filter((each) => !expendable.includes(each));
+  const counted = newInstancesOf(group, known, kept, now);
+  const troubles = troublesOf(roll, group, counted);
+  const added = counted.map((each, index): Replacement => {
+    if (each.id && !before.includes(each)) roll.notes.push(`${each.id} is new in the group`);
     const state = troubles[index] ? "awaited" : "healthy";
-    return state === replacement.state ? replacement : { ...replacement, state, since: roll.now };
+    return state === each.state ? each : { ...each, state, since: now };
   });
+  if (record.surge || added.length > 0) roll.updateSurge({ added });
 }
 
 /**
- * Stops the roll if a replacement takes too long, or the first replacement needs healing: what the group launches now does not
- * work. While a later replacement is being healed, no further drain begins. Other instances are ignored.
+ * Stops the roll if a new instance takes too long, or needs healing before the image is proven. After that, healing only
+ * delays further drains.
  */
 export function stopIfUnhealthy(roll: Roll): RunResult | undefined {
   const group = groupOf(roll);
-  const isProven = proven(roll.record, group).length > 0;
-  const limit = roll.policies.join.timeoutSeconds + settleSeconds(roll);
+  const isProven = proven(roll.record, group).length > 0 && !keepsFallback(roll);
+  const limit = joinLimitSeconds(roll);
   const troubles = troublesOf(roll, group).filter((each) => each !== undefined);
   const failed = troubles.find(
     ({ since, hasFailed }) => (hasFailed && !isProven) || secondsBetween(since, roll.now) > limit,
@@ -52,37 +73,6 @@ export function awaitJoins(roll: Roll): Again | undefined {
   return trouble && waitFor(CODES.replacements, POLL_SECONDS, why, trouble.why);
 }
 
-/** Auto Scaling does not say which instance replaces which. So any instance that is new since the latest drain began counts. */
-function assignReplacements(roll: Roll, { members, outdated, desiredCapacity }: GroupToRoll): void {
-  const { now, record } = roll;
-  // Auto Scaling lists a terminated instance for a while. A group that launches before it terminates keeps an unhealthy
-  // instance in service.
-  const present = members.filter((each) => !isTerminating(each));
-  const staying = new Set(present.filter(isStaying).map(({ instanceId }) => instanceId));
-  const known = new Set(record.known ?? outdated);
-  const named = new Set(replacementsOf(record).map(({ id }) => id));
-  const unnamed = [...staying].filter((id) => !known.has(id) && !named.has(id));
-
-  updateSlots(roll, ({ nodeId, replacement }) => {
-    const old = present.find(({ instanceId }) => instanceId === nodeId);
-    if (!replacement && old?.healthy) return undefined;
-    const { id, state = "awaited", since = now } = replacement ?? {};
-    if (state === "not-needed" || (id && staying.has(id))) return replacement;
-    // The replacement was healthy and the roll has moved on, so its later termination by AWS does not concern the roll.
-    if (state === "healthy" && id && known.has(id) && !keepsFallback(roll))
-      return { state: "not-needed", since };
-    const next = unnamed.shift();
-    if (!next && !old && staying.size >= desiredCapacity) return { state: "not-needed", since };
-    if (next)
-      roll.notes.push(nodeId ? `${next} replaces ${nodeId}` : `${next} is a surge instance`);
-    return { id: next, state: "awaited", since: state === "healthy" ? now : since };
-  });
-}
-
-function isStaying(member: GroupMember): boolean {
-  return member.healthy && countsTowardsSize(member);
-}
-
 /** Why a replacement is not healthy. */
 interface Trouble {
   readonly id?: InstanceId | undefined;
@@ -92,11 +82,14 @@ interface Trouble {
   readonly hasFailed?: boolean;
 }
 
-/** One entry for each slot of `slotsOf`: undefined if its replacement is healthy, or none is awaited. */
-function troublesOf(roll: Roll, group: GroupToRoll): (Trouble | undefined)[] {
-  const slots = slotsOf(roll.record);
+/** One entry for each new instance: undefined if the instance is healthy. */
+function troublesOf(
+  roll: Roll,
+  group: GroupToRoll,
+  added: readonly Replacement[] = roll.surge.added,
+): (Trouble | undefined)[] {
   const members = new Map(group.members.map((member) => [member.instanceId, member]));
-  const serving = slots.flatMap(({ replacement: { id, state } = {} }) => {
+  const serving = added.flatMap(({ id, state }) => {
     const member = id && members.get(id);
     return id && member && isInService(member) ? { id, state } : [];
   });
@@ -110,13 +103,10 @@ function troublesOf(roll: Roll, group: GroupToRoll): (Trouble | undefined)[] {
   );
   const awaitedJobs = roll.readEach("awaitedJobs", joined);
 
-  return slots.map(({ nodeId, replacement }: Slot) => {
-    if (!replacement || replacement.state === "not-needed") return undefined;
-    const { id, since } = replacement;
+  return added.map(({ id, since }) => {
     const member = id && members.get(id);
     if (!id || !member) {
-      const what = nodeId ? `a replacement for ${nodeId}` : "a surge instance";
-      const why = `Auto Scaling has not launched ${what}: see the group's scaling activities`;
+      const why = "Auto Scaling has not launched an instance: see the group's scaling activities";
       return { id, since, why };
     }
     const more = `see drover history ${id}`;

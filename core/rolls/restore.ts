@@ -1,4 +1,4 @@
-import { inFullestZones } from "../cluster/group-size.ts";
+import { inFullestZones, instanceIdsOf } from "../cluster/group-size.ts";
 import type { GroupMember } from "../cluster/ports/aws.ts";
 import type { InstanceId } from "../contracts/ids.ts";
 import { isInService } from "../contracts/lifecycle.ts";
@@ -10,12 +10,12 @@ import { HOLD_POLL_SECONDS, type Steered } from "../nodes/cordons.ts";
 import { statusOf } from "../nodes/status.ts";
 import { endCordon, keepCordon, planCordon } from "./cordon.ts";
 import { followAll, idsOf, repeatRequests } from "./follow.ts";
-import { wouldRestart } from "./forecast.ts";
-import { findGroup, instanceIdsOf } from "./group.ts";
+import { runsBatchJob, wouldRestart } from "./forecast.ts";
+import { findGroup } from "./group.ts";
 import { isRaisedBy } from "./maximum.ts";
-import { describe, effectsOf, named } from "./outcome.ts";
+import { replacementsOf } from "./new-instances.ts";
+import { describe, named, withEffects } from "./outcome.ts";
 import type { Roll, RollStep, RunResult, Surge } from "./roll.ts";
-import { replacementsOf } from "./slots.ts";
 import { scalesIn, trackSurge } from "./surge.ts";
 import { lacksCapacity, surplusOf } from "./window.ts";
 
@@ -150,7 +150,7 @@ function removeSurplus(roll: Roll): RunResult | undefined {
   const decrement = count > 0 && group.desiredCapacity > group.minSize;
   const removable = decrement ? untried(inFullestZones(serving)) : [];
   const replacements = replacementsOf(record)
-    .sort((a, b) => b.since.getTime() - a.since.getTime())
+    .toSorted((a, b) => b.since.getTime() - a.since.getTime())
     .flatMap(({ id }) => id ?? []);
   // Auto Scaling may have replaced a failed surge instance since the run has stopped.
   const later = removable.filter(
@@ -162,12 +162,12 @@ function removeSurplus(roll: Roll): RunResult | undefined {
     .filter((id) => removable.includes(id));
   const nodeId =
     untried(serving).find((id) => evacuate.includes(id)) ??
-    candidates.find((id) => !isLeftToScaleIn(roll, id));
+    candidates.find((id) => !isLeftToScaleIn(roll, id) && !isBusyAfterGrowth(roll, id));
   if (!nodeId) {
-    if (candidates.length === 0) return undefined;
+    if (candidates.length === 0 || !scalesIn(roll) || roll.surge.maximum) return undefined;
     roll.updateSurge({ count: 0 });
     roll.notes.push(
-      "the surge instances stay until scale-in removes them, since removing one now would restart a service",
+      "the surge instances stay until scale-in removes them, since removing one now would disturb a job",
     );
     return undefined;
   }
@@ -200,6 +200,13 @@ function removeSurplus(roll: Roll): RunResult | undefined {
  */
 function isLeftToScaleIn(roll: Roll, id: InstanceId): boolean {
   return mayStay(roll, id) && wouldRestart(roll, id);
+}
+
+/** In a group that has grown, any new node may be there for its jobs. A long drain would also keep the budget from healing. */
+function isBusyAfterGrowth(roll: Roll, id: InstanceId): boolean {
+  const { stopped, surge } = roll.record;
+  if (!stopped || !surge?.hasGrown || id === stopped.failedInstance) return false;
+  return runsBatchJob(roll, id) || wouldRestart(roll, id);
 }
 
 /** Whether automatic scale-in would remove the new node later, and neither the node nor its image is suspect. */
@@ -240,7 +247,7 @@ function concludeRestoring(roll: Roll): RunResult {
       `; nodes stay cordoned, since ${cordon.heldBy}. Once that is resolved, run: ${releaseCommand(roll, cordon.nodes)}`,
   ].filter(Boolean);
   const failing = stuck.length > 0 ? `; services may still fail on ${named(stuck)}` : "";
-  const text = `${why}${effectsOf(surplus)}${failing}${left.join("")}`;
+  const text = `${withEffects(why, roll.record)}${failing}${left.join("")}`;
   return finish(outcome === "done" && left.length > 0 ? "incomplete" : outcome, text);
 }
 

@@ -1,14 +1,14 @@
 import type { SizedGroup } from "../cluster/group-size.ts";
-import { countsTowardsSize, inFullestZones } from "../cluster/group-size.ts";
+import { countsTowardsSize, inFullestZones, instanceIdsOf } from "../cluster/group-size.ts";
 import type { InstanceId, NodeId } from "../contracts/ids.ts";
 import { isReplaced, type RunNode } from "../contracts/stored/run-item.ts";
 import { secondsBetween } from "../contracts/util/time.ts";
 import { needsVolumeZone } from "../disruption/volumes.ts";
 import { again } from "../engine/engine.ts";
-import { findGroup, instanceIdsOf } from "./group.ts";
+import { findGroup, groupOf } from "./group.ts";
 import { isRaisedBy, lowerMaximumTo } from "./maximum.ts";
+import { replacementsOf } from "./new-instances.ts";
 import type { Roll, RunResult } from "./roll.ts";
-import { replacementsOf } from "./slots.ts";
 import { ageOf, hasDrainedAny, inProgress, lacksCapacity } from "./window.ts";
 
 /**
@@ -29,11 +29,10 @@ export function trackSurge(roll: Roll): undefined {
   if (group && to) roll.actions.push({ kind: "lower-maximum", from: group.maxSize, to });
   if (size === surge.size) return;
   const raised = size >= raiseTo ? raiseTo - surge.size : 0;
-  const awaited = { state: "awaited", since: roll.now } as const;
   roll.updateSurge({
     size,
     count: Math.max(0, count + raised + Math.min(0, size - surge.size)),
-    added: [...surge.added, ...Array.from({ length: raised }, () => awaited)],
+    ...(surge.count + raised > 0 && size > surge.size + raised && { hasGrown: true }),
     raiseTo: undefined,
   });
 }
@@ -154,7 +153,7 @@ export function raiseSize(roll: Roll, wanted: number, needed = 0): RunResult | u
       );
     return undefined;
   }
-  roll.update({ known: instanceIdsOf(group.members) });
+  roll.update({ known: instanceIdsOf(groupOf(roll).members) });
   roll.updateSurge({ size, raiseTo: to });
   if (roll.record.runbook === "Roll Group" && !roll.surge.trial && !hasDrainedAny(roll))
     roll.updateSurge({ trial: {} });

@@ -6,9 +6,9 @@ import { statusOf } from "../nodes/status.ts";
 import { awaitsGrowth, otherOperations } from "./cordon.ts";
 import { groupOf } from "./group.ts";
 import { endOf, isOnTrial, stopIfFailing, stopIfLate } from "./guards.ts";
+import { awaitedOf, hasSettled, joinLimitSeconds, proven } from "./new-instances.ts";
 import { awaitJoins } from "./replacements.ts";
 import { type Roll, type RunResult, unlessDenied } from "./roll.ts";
-import { awaitedOf, hasSettled, proven } from "./slots.ts";
 import { whyNoSurge } from "./surge.ts";
 import { hasBegunToDrain, hasDrainedAny, inProgress, keepsFallback } from "./window.ts";
 
@@ -89,6 +89,10 @@ export function awaitTrial(roll: Roll): RunResult | undefined {
   if (failing) return failing;
   if (roll.record.watched?.isUndecided && !hasSettled(roll, group, UNDECIDED_SECONDS))
     return wait("no task on the new nodes has been shown to work yet");
+  // The wait has a limit, since a growing group may always have an instance that is joining.
+  const mayWait = keepsFallback(roll) && !hasSettled(roll, group, joinLimitSeconds(roll));
+  const joining = mayWait && awaitJoins(roll);
+  if (joining) return joining;
   if (isOnTrial(roll)) {
     roll.updateImagePatching({ verdict: "passed" });
     roll.notes.push(`image ${roll.record.patch?.image} has passed its trial on ${first.id}`);

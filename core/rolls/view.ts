@@ -61,6 +61,8 @@ export interface Parts {
   /** Why the Nomad, Consul or Vault versions that new instances would install may not join the cluster. */
   readonly versions: string | undefined;
   readonly servers: ServerHealth | undefined;
+  /** The servers whose scale-in protection is Drover's own. */
+  readonly protectedServers: readonly InstanceId[];
   readonly inventory: Inventory;
   readonly setupFailure: SetupFailure | undefined;
   /** The journal of this run. */

@@ -1,3 +1,4 @@
+import { instanceIdsOf } from "../cluster/group-size.ts";
 import type { GroupMember } from "../cluster/ports/aws.ts";
 import type { InstanceId, NodeId } from "../contracts/ids.ts";
 import { isInService } from "../contracts/lifecycle.ts";
@@ -9,12 +10,12 @@ import { choose } from "./choose.ts";
 import { planCordon } from "./cordon.ts";
 import { awaitNodes, repeatRequests } from "./follow.ts";
 import { forecastOf } from "./forecast.ts";
-import { findGroup, groupOf, instanceIdsOf, outdatedIn } from "./group.ts";
+import { findGroup, groupOf, outdatedIn } from "./group.ts";
 import { awaitSystemUpdates, endOf, refuseVersions, stopIfFailing, stopIfLate } from "./guards.ts";
-import { byReason, describe, effectsOf, withFewRestarts } from "./outcome.ts";
+import { awaitedOf, proven } from "./new-instances.ts";
+import { byReason, describe, withFewRestarts } from "./outcome.ts";
 import { awaitJoins } from "./replacements.ts";
 import { orError, type Roll, type RunResult } from "./roll.ts";
-import { awaitedOf, proven } from "./slots.ts";
 import {
   awaitsScaleOut,
   RECHECK_SECONDS,
@@ -117,8 +118,8 @@ export function launchAhead(roll: Roll): RunResult | undefined {
  * only the drain decides.
  */
 function mayNextLeave(roll: Roll, left: readonly GroupMember[], free: number): boolean {
-  const { asked, record, isServers } = roll;
-  if (record.surge?.added.length || free <= 0 || isServers) return true;
+  const { asked, surge, isServers } = roll;
+  if (surge.count > 0 || free <= 0 || isServers) return true;
   if (asked.dryRun || asked.blocked === "wait") return true;
   return instanceIdsOf(choose(roll, left, free)).some((id) => forecastOf(roll, id) !== "blocked");
 }
@@ -172,7 +173,9 @@ function skipReason(member: GroupMember, roll: Roll): string | undefined {
   const { instanceId, lifecycleState, protectedFromScaleIn } = member;
   const tried = roll.node(instanceId);
   if (tried && !isTriedAgain(tried, roll)) return describe(tried) ?? "is still in the group";
-  if (protectedFromScaleIn) return "is protected from scale-in";
+  const isDrovers = (): boolean =>
+    roll.isServers && roll.read("protectedServers").includes(instanceId);
+  if (protectedFromScaleIn && !isDrovers()) return "is protected from scale-in";
   return isInService(member) ? undefined : `is ${lifecycleState}`;
 }
 
@@ -189,10 +192,9 @@ export function concludeRoll(roll: Roll): RunResult {
   if (wait) return wait;
   const count = `${roll.nodes.filter(isReplaced).length} instances were replaced`;
   const unread = roll.record.tasksUnread ? "; the tasks on the new nodes could not be read" : "";
-  const effects = `${effectsOf(roll.nodes)}${unread}`;
   const skipped = describeSkipped(roll);
-  if (!skipped) return finish("done", `${count}, and none is outdated${effects}`);
-  return finish("incomplete", `${count}; skipped: ${skipped}${effects}`);
+  if (!skipped) return finish("done", `${count}, and none is outdated${unread}`);
+  return finish("incomplete", `${count}; skipped: ${skipped}${unread}`);
 }
 
 /**

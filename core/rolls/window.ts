@@ -1,13 +1,13 @@
 import { nodesOf } from "../contracts/config/groups.ts";
 import { isReplaced, type RunNode } from "../contracts/stored/run-item.ts";
 import { secondsBetween } from "../contracts/util/time.ts";
+import { awaitedOf, hasSettled } from "./new-instances.ts";
 import type { Roll } from "./roll.ts";
-import { awaitedOf, hasSettled } from "./slots.ts";
 import type { GroupToRoll } from "./view.ts";
 
 /*
- * A roll is a sliding window. A node enters it when the roll asks for its drain. Its slot is free again when the instance
- * that is launched for it is healthy, or when the request is withdrawn.
+ * A roll is a sliding window. A node enters it when the roll asks for its drain. The node leaves when it is terminated, or
+ * the request is withdrawn. Each instance that the group lacks, or that is not healthy yet, takes a slot too.
  */
 
 /** How many nodes a dry run checks at a time. Limited, since each costs a disruption check. */

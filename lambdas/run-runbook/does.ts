@@ -115,6 +115,8 @@ async function continueRun(
       patch,
       // A maximum that stayed raised still has to be restored.
       surge: maximum && { count: 0, size: 0, added: [], maximum },
+      // The instances from before the stop are not new to the continued roll.
+      known: nodes && run.known,
       stayed: undefined,
       probe: undefined,
       continued,

@@ -10,6 +10,7 @@ import { createGroupSizes, readScalingPolicies } from "../../core/clients/aws/gr
 import { createDataInventory } from "../../core/clients/aws/local-data.ts";
 import { createGroups } from "../../core/clients/aws/outdated.ts";
 import { createControl, createNodes } from "../../core/clients/aws/records.ts";
+import { createProtectedServers } from "../../core/clients/aws/server-health.ts";
 import { createServicesRecord } from "../../core/clients/aws/services.ts";
 import { createSetupFailures } from "../../core/clients/aws/setup-failures.ts";
 import { createSites, groupsWithSites } from "../../core/clients/aws/sites.ts";
@@ -94,6 +95,7 @@ export async function composeRunner(
       setMaximum: createSetMaximum(autoScaling),
       policies: (name: string) => readScalingPolicies(autoScaling, name),
     },
+    protectedServers: createProtectedServers(documents, table),
     inventory: createDataInventory(documents, table),
     setups: createSetupFailures(documents, table, config),
     services: createServicesRecord(documents, table),

@@ -10,6 +10,7 @@ import type {
   SetupFailures,
 } from "../../core/cluster/ports/index.ts";
 import type { NodeProbes } from "../../core/cluster/ports/probes.ts";
+import type { ProtectedServers } from "../../core/cluster/ports/servers.ts";
 import type { TaskOutcomes } from "../../core/cluster/ports/tasks.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
 import type { PatchedGroup } from "../../core/contracts/config/patching.ts";
@@ -84,6 +85,7 @@ export interface RunPorts {
     policies(name: GroupName): Promise<readonly string[]>;
   };
   readonly setups: SetupFailures;
+  readonly protectedServers: Pick<ProtectedServers, "read">;
   readonly inventory: Pick<DataInventory, "read">;
   /** The list of services and their health, which scale-pools stores. */
   readonly services: Pick<ServicesRecord, "get">;

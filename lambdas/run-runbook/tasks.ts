@@ -26,8 +26,8 @@ import {
   lateFailuresOf,
   type Observed,
 } from "../../core/rolls/late-failures.ts";
+import { proven, replacementsOf } from "../../core/rolls/new-instances.ts";
 import type { Roll } from "../../core/rolls/roll.ts";
-import { proven, replacementsOf } from "../../core/rolls/slots.ts";
 import type { NewTasks } from "../../core/rolls/view.ts";
 import type { RunPass } from "./run.ts";
 

@@ -306,6 +306,7 @@ export function readScalingGroup(group: AutoScalingGroup): ScalingGroup {
       zone: instance.AvailabilityZone ?? "unknown",
       healthy: instance.HealthStatus === "Healthy",
       protectedFromScaleIn: instance.ProtectedFromScaleIn === true,
+      ...(instance.WeightedCapacity && { weight: Number(instance.WeightedCapacity) }),
     })),
   };
 }

@@ -30,6 +30,8 @@ export interface GroupMember {
   /** According to Auto Scaling's health checks. */
   readonly healthy: boolean;
   readonly protectedFromScaleIn: boolean;
+  /** Its units of the desired capacity. @default 1 */
+  readonly weight?: number;
 }
 
 /** An Auto Scaling group with its instances, except those in its warm pool. */

@@ -17,10 +17,10 @@ export const RUN_OUTCOMES = [
   "stopped",
 ] as const;
 
-/** A new instance that a roll waits for. */
+/** An instance that has entered its group during a roll. Without an id, it is an instance that the group lacks. */
 const Replacement = z.object({
   id: InstanceId.optional(),
-  /** `not-needed`: the group has shrunk, or the replacement was in service and has since left the group. */
+  /** `not-needed` is for a node's `successor`. */
   state: z.enum(["awaited", "healthy", "not-needed"]),
   since: Instant,
 });
@@ -74,10 +74,7 @@ const RunNode = z.object({
   attempt: z
     .object({ number: z.number(), at: Instant, firstAt: Instant, withdrawnAt: Instant.optional() })
     .optional(),
-  /**
-   * The node's replacement in a roll, set once Auto Scaling has to launch it. The field keeps this name because releases
-   * stored it.
-   */
+  /** Set to `not-needed` once the node's instance has ended. See `withoutPairing` for the other states. */
   successor: Replacement.optional(),
   /** A surge instance replaces the node, so its termination lowers the desired capacity. */
   decrement: z.boolean().optional(),
@@ -138,7 +135,7 @@ export const RunItem = WorkItem.extend({
   /** How many instances a roll has replaced or has yet to replace, as of the last read of its group. */
   total: z.number().optional(),
   /**
-   * The group's instances when the roll last chose nodes. An instance that is not listed is newer, and may be a replacement.
+   * The group's instances when the roll last chose nodes. An instance that is not listed is newer, and enters `surge.added`.
    * Replace Nodes sets this field only if it follows the steps of a roll.
    */
   known: z.array(InstanceId).readonly().optional(),
@@ -198,7 +195,9 @@ export const RunItem = WorkItem.extend({
       maximum: z
         .object({ from: z.number(), to: z.number(), deployed: z.number().optional() })
         .optional(),
-      /** An entry for each instance that was ever added. */
+      /** Somebody else has raised the desired capacity too. */
+      hasGrown: z.boolean().optional(),
+      /** The group's new and missing instances, whoever has asked for them. A roll without a surge has them too. */
       added: z.array(Replacement).readonly(),
       /** The trial of a surge instance. Until it has passed, the roll's drains keep their instances as a fallback. */
       trial: z
@@ -260,6 +259,22 @@ export const RunItem = WorkItem.extend({
   finished: z.object({ outcome: z.enum(RUN_OUTCOMES), why: z.string(), at: Instant }).optional(),
 });
 export type RunItem = z.output<typeof RunItem>;
+
+/** Converts a run of release 0.8.0 or earlier, which stores a new instance as the `successor` of an old node. */
+export function withoutPairing(run: RunItem): RunItem {
+  const { nodes = [], surge = { count: 0, size: 0, added: [] } } = run;
+  const isNeeded = ({ state }: Replacement): boolean => state !== "not-needed";
+  const paired = nodes.flatMap(({ successor }) => successor ?? []).filter(isNeeded);
+  if (paired.length === 0 && surge.added.every(isNeeded)) return run;
+  return {
+    ...run,
+    nodes: nodes.map((node) => ({
+      ...node,
+      successor: node.successor && { state: "not-needed", since: node.successor.since },
+    })),
+    surge: { ...surge, added: [...surge.added.filter(isNeeded), ...paired] },
+  };
+}
 
 /** The group that a run rolls or empties. */
 export function groupOfRun({ runbook, asked, nodes, known }: RunItem): GroupName | undefined {

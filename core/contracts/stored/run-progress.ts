@@ -35,7 +35,7 @@ export function runProgress(run: RunItem): RunProgress | undefined {
     const done = nodes.filter(({ isOver }) => isOver).length;
     return { done, total: nodes.length, text: `${done} of ${nodes.length} checked` };
   }
-  const stages = Object.groupBy(nodes, (node) => stageOf(node, runbook === "Roll Group"));
+  const stages = Object.groupBy(nodes, (node) => stageOf(node, run));
   const done = stages.done?.length ?? 0;
   const drains = action === "drain" || action === "replace";
   const open = OPEN_STAGES.filter((stage) => drains || stage !== "draining").flatMap((stage) =>
@@ -47,11 +47,17 @@ export function runProgress(run: RunItem): RunProgress | undefined {
 
 function stageOf(
   node: RunNode,
-  isRoll: boolean,
+  { runbook, surge }: RunItem,
 ): (typeof OPEN_STAGES)[number] | "done" | "waiting" {
-  const { successor: replacement, phase, isOver, hasFailed } = node;
-  if (!isRoll && isOver && !hasFailed) return "done";
-  if (replacement) return replacement.state === "awaited" ? "awaiting a replacement" : "done";
+  const { successor, phase, isOver, hasFailed } = node;
+  if (runbook !== "Roll Group" && isOver && !hasFailed) return "done";
+  if (successor) {
+    // The pass that sees an instance end also sees that the group lacks an instance.
+    const isAwaited = [successor, ...(surge?.added ?? [])].some(
+      ({ state, since }) => state === "awaited" && +since === +successor.since,
+    );
+    return isAwaited ? "awaiting a replacement" : "done";
+  }
   if (isBlocked(node)) return "blocked";
   if (hasFailed) return phase === "waiting" ? "waiting" : "failed";
   if (isOver) return "awaiting a replacement";
