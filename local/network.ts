@@ -61,10 +61,11 @@ export class NetworkModel {
       openTable: () => this.#client("dynamodb", models.openTable()),
       openClient: (Client) =>
         this.#client(Client.name.replace(/Client$/, "").toLowerCase(), models.openClient(Client)),
-      transportTo: (server, address) =>
+      transportTo: (server, address, maxSockets) =>
         this.#transport(
           server === "consul-agent" ? "consul" : server,
           models.transportTo(server, address),
+          maxSockets,
         ),
     };
   }
@@ -84,8 +85,12 @@ export class NetworkModel {
     return Object.assign(Object(client), { send });
   }
 
-  #transport(system: ServerKind, model: Transport): Transport {
-    const { maxSockets = 3, requestTimeoutSeconds = 5 } = this.#config[system] ?? {};
+  #transport(
+    system: ServerKind,
+    model: Transport,
+    maxSockets = this.#config[system]?.maxSockets ?? 3,
+  ): Transport {
+    const { requestTimeoutSeconds = 5 } = this.#config[system] ?? {};
     /** When each connection is free again. */
     const sockets: number[] = Array(maxSockets).fill(0);
     const send: Transport["send"] = async (request, timeout = requestTimeoutSeconds * 1_000) => {

@@ -201,7 +201,11 @@ export interface Surroundings {
   readonly batchScheduler: BatchScheduler;
   readonly probe: Probe;
   /** How a server is reached. @default over the network */
-  readonly transportTo?: (server: ServerKind | "consul-agent", address: string) => Transport;
+  readonly transportTo?: (
+    server: ServerKind | "consul-agent",
+    address: string,
+    maxSockets?: number,
+  ) => Transport;
   /** How calls through `transportTo` are retried. @default no retries, since their backoff would wait in real time */
   readonly retry?: Partial<RetryOptions>;
 }

@@ -110,9 +110,15 @@ export async function connectNomad(
 export async function nomadOptions(
   wiring: Wiring,
   vault: VaultSession | undefined,
+  maxSockets = wiring.config.nomad.maxSockets,
 ): Promise<NomadOptions> {
   const { region } = wiring.config.nomad;
-  const options = await serverOptions("nomad", wiring.config.nomad, vault, wiring);
+  const options = await serverOptions(
+    "nomad",
+    { ...wiring.config.nomad, maxSockets },
+    vault,
+    wiring,
+  );
   return { ...options, ...(region && { region }) };
 }
 
@@ -158,7 +164,7 @@ export async function serverOptions(
     ...(tls && { tls }),
     ...(server.servers
       ? failoverOptions(name, address, server.servers, wiring)
-      : transportOptions(name, address, wiring)),
+      : transportOptions(name, address, wiring, maxSockets)),
     requestTimeoutSeconds,
     maxSockets,
   };
@@ -243,7 +249,12 @@ function failoverOptions(
   };
 }
 
-function transportOptions(server: ServerKind, address: string, wiring: Wiring) {
+function transportOptions(
+  server: ServerKind,
+  address: string,
+  wiring: Wiring,
+  maxSockets?: number,
+) {
   const { config, transportTo } = wiring;
   // The default advice is to check the configured address. In a cluster that Drover has created, the user has
   // configured none.
@@ -251,7 +262,7 @@ function transportOptions(server: ServerKind, address: string, wiring: Wiring) {
     unreachableAdvice: "run drover doctor to see which servers are down",
   };
   if (!transportTo) return { ...advice };
-  return { ...advice, transport: transportTo(server, address), ...modelTiming(wiring) };
+  return { ...advice, transport: transportTo(server, address, maxSockets), ...modelTiming(wiring) };
 }
 
 /** The retries and the clock of calls through `transportTo`. */

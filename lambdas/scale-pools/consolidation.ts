@@ -9,6 +9,7 @@ import type { CapacityPolicy } from "../../core/contracts/config/capacity.ts";
 import {
   type Demand,
   free,
+  MAX_HOSTS,
   type Placement,
   simulatePlacement,
   whyInfeasible,
@@ -162,7 +163,7 @@ export class Consolidation {
       const wasMoved = recentMoves(this.#survey).some((move) =>
         isSameGroup(move, refOf(each.group)),
       );
-      return wasMoved || simulatePlacement([each], hosts).unplaced.length > 0;
+      return wasMoved || simulatePlacement([each], shortlist([each], hosts)).unplaced.length > 0;
     });
     return demand && `all replicas of job ${jobName(demand.group)} could end up in one zone`;
   }
@@ -194,15 +195,24 @@ export class Consolidation {
     const demands = demandsOn(node, nodeGroup, this.#survey).map((each) =>
       this.#keptInAws(each, node),
     );
-    const targets = [...this.#hosts].filter(([each]) => each !== node);
-    const hosts = targets.map(([, host]) => host);
-    const otherNodes = this.#survey.nodes.filter(
-      (each) => each !== node && !this.#hosts.has(each) && !this.#removed.has(each),
+    const apart = this.#keptApart(demands, node);
+    const staying = [...this.#hosts].filter(([each]) => each !== node);
+    const chosen = new Set(
+      shortlist(
+        apart,
+        staying.map(([, host]) => host),
+      ),
     );
+    const targets = staying.filter(([, host]) => chosen.has(host));
+    const hosts = targets.map(([, host]) => host);
+    const otherNodes = this.#survey.nodes
+      .filter((each) => each !== node && !this.#removed.has(each))
+      .map((each) => this.#hosts.get(each) ?? each)
+      .filter((host) => !chosen.has(host));
     // A job in node pool `all` may also run on nodes that the survey lacks, since it covers only some pools.
     const isSurveyComplete = demands.every(({ group }) => group.nodePool !== "all");
     const options = { origin: node, ...(isSurveyComplete && { otherNodes }) };
-    const placement = simulatePlacement(this.#keptApart(demands, node), hosts, options);
+    const placement = simulatePlacement(apart, hosts, options);
     const why = describePlacementFailure(placement);
     if (why) return why;
     for (const [index, [target, host]] of targets.entries()) {
@@ -243,6 +253,28 @@ export class Consolidation {
       });
     });
   }
+}
+
+/**
+ * Limits the simulation in a large pool to the fullest hosts that each demand fits on. The emptiest host is always included,
+ * since it explains why a demand fits nowhere.
+ */
+function shortlist(demands: readonly Demand[], hosts: readonly Host[]): readonly Host[] {
+  if (hosts.length <= MAX_HOSTS) return hosts;
+  const fullestFirst = hosts
+    .map((host) => ({ host, memory: free(host, "memory"), cpu: free(host, "cpu") }))
+    .sort((a, b) => a.memory - b.memory);
+  const feasible = demands.flatMap((demand) => {
+    const { memory, cpu } = demand.group.resources;
+    let count = 0;
+    return fullestFirst.filter((each) => {
+      if (count >= MAX_HOSTS || each.memory < memory || each.cpu < cpu) return false;
+      if (whyInfeasible(demand, each.host)) return false;
+      count += 1;
+      return true;
+    });
+  });
+  return [...new Set([...feasible, ...fullestFirst.slice(-1)])].map(({ host }) => host);
 }
 
 function serviceKey({ namespace, jobId }: JobRef, group: string): string {

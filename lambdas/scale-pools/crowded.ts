@@ -34,6 +34,9 @@ export interface Crowded {
   readonly site?: SharingSite;
 }
 
+/** One pass has to be able to cordon all nodes of a move. */
+export const MAX_CORDONED = 100;
+
 /**
  * Finds the services on these groups' nodes whose replicas are all in one zone or on one node. A service on one node
  * can be listed twice: first for the zone, then for the node.
@@ -42,19 +45,33 @@ export function findCrowded(nodeGroups: readonly NodeGroup[], survey: Survey): C
   const zones = zonesOf(survey.nodeGroups);
   const groups = groupsByNode(nodeGroups);
   const pools = Map.groupBy(survey.nodes.filter(isSchedulable), ({ nodePool }) => nodePool);
+  // Many services share a failure domain.
+  const targetsByDomain = new Map<string, ClusterNode[]>();
   return steadyServices(survey).flatMap((all) => {
     const [first, second] = all;
     const nodeGroup = first && groups.get(first.node);
     if (!second || !nodeGroup) return [];
     const zone = zones.get(first.node);
-    const domains: [string, (node: ClusterNode) => boolean][] = [
-      [`in zone ${zone}`, (node) => !isHybrid(node.name) && (zones.get(node) ?? zone) === zone],
-      [`on node ${first.node.name}`, (node) => node === first.node],
+    const domains: [
+      id: string | undefined,
+      where: string,
+      contains: (node: ClusterNode) => boolean,
+    ][] = [
+      [
+        zone,
+        `in zone ${zone}`,
+        (node) => !isHybrid(node.name) && (zones.get(node) ?? zone) === zone,
+      ],
+      [first.node.id, `on node ${first.node.name}`, (node) => node === first.node],
     ];
-    return domains.flatMap(([where, contains]) => {
+    return domains.flatMap(([id, where, contains]) => {
       if (!all.every(({ node }) => zones.has(node) && contains(node))) return [];
-      const targets = pools.get(first.node.nodePool)?.filter((node) => !contains(node)) ?? [];
-      return targets.length > 0 ? { ...first, nodeGroup, count: all.length, where, targets } : [];
+      const pool = pools.get(first.node.nodePool) ?? [];
+      const key = `${first.node.nodePool} ${id}`;
+      const targets = targetsByDomain.get(key) ?? pool.filter((node) => !contains(node));
+      targetsByDomain.set(key, targets);
+      const isMovable = targets.length > 0 && pool.length - targets.length <= MAX_CORDONED;
+      return isMovable ? { ...first, nodeGroup, count: all.length, where, targets } : [];
     });
   });
 }
@@ -64,6 +81,8 @@ export function groupsByNode(nodeGroups: readonly NodeGroup[]): Map<ClusterNode,
     nodeGroups.flatMap((group) => [...group.nodes.values()].map((node) => [node, group] as const)),
   );
 }
+
+const BY_INDEX = new Intl.Collator("en", { numeric: true });
 
 /**
  * The replicas of each service, sorted by index. Services with a stopping replica, or one on an unschedulable node, are left
@@ -83,11 +102,7 @@ export function steadyServices({ nodes }: Survey): Pick<Crowded, "allocation" | 
     .filter((all) =>
       all.every(({ allocation, node }) => !allocation.isStopping && isSchedulable(node)),
     )
-    .map((all) =>
-      all.toSorted((a, b) =>
-        a.allocation.name.localeCompare(b.allocation.name, "en", { numeric: true }),
-      ),
-    );
+    .map((all) => all.toSorted((a, b) => BY_INDEX.compare(a.allocation.name, b.allocation.name)));
 }
 
 /** Whether the replica leaves no data behind, and is sure to fit on one of the targets. */

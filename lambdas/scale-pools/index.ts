@@ -11,6 +11,7 @@ import { createHints, sendDelayed } from "../../core/clients/aws/sqs.ts";
 import { once } from "../../core/clients/cache.ts";
 import { pingVault } from "../../core/clients/vault/ping.ts";
 import { ignorePortError } from "../../core/cluster/failed-calls.ts";
+import { readerSocketsOf } from "../../core/contracts/config/index.ts";
 import type { CapacityCheck } from "../../core/contracts/events/messages.ts";
 import { addSeconds, secondsBetween } from "../../core/contracts/util/time.ts";
 import { limitedTo, PartlyRead } from "../../core/engine/ports/deadline.ts";
@@ -101,7 +102,7 @@ export async function composeScaler(
   const vault = config.nomad.tokenFromVault && (await openVault(wiring));
   const { retentionDays } = config.journal;
   const check: CapacityCheck = { check: "capacity" };
-  const nomad = createPoolsNomad(await nomadOptions(wiring, vault));
+  const nomad = createPoolsNomad(await nomadOptions(wiring, vault, readerSocketsOf(config)));
   const autoScaling = openClient(AutoScalingClient);
   const ports = {
     ...createTablePorts(documents, { table, retentionDays, writerId: newId().slice(0, 8) }),

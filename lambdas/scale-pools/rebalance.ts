@@ -17,7 +17,7 @@ import { isAsPreferred } from "../../core/disruption/placement.ts";
 import { isPartlyUpdated, systemJobsIn } from "../../core/disruption/system-updates.ts";
 import { cordonNodes, liftCordons } from "../../core/nodes/cordons.ts";
 import { statusOf } from "../../core/nodes/status.ts";
-import { type Crowded, canMove, findCrowded, recentMoves } from "./crowded.ts";
+import { type Crowded, canMove, findCrowded, MAX_CORDONED, recentMoves } from "./crowded.ts";
 import type { NodeGroup } from "./node-group.ts";
 import type { ScalePass } from "./pass.ts";
 import { findReturning, mayReturn } from "./returning.ts";
@@ -35,8 +35,6 @@ import { readOutdated, type Survey, taskGroupsIn } from "./survey.ts";
 const RECOVERY_SECONDS = 3_600;
 /** How long the cordons stay after the replica is stopped. Nomad places the replacement in much less. */
 const PLACEMENT_SECONDS = 2;
-/** One pass has to be able to cordon all nodes of a move. */
-const MAX_CORDONED = 100;
 /** Limits the services that one pass examines, since each costs requests. */
 const MAX_EXAMINED = 5;
 /** Limits the moves of one day, since the record has to stay small. */

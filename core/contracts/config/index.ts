@@ -370,6 +370,18 @@ export function concurrencyOf(name: FunctionName, maxConcurrency: number): numbe
   return FUNCTIONS[name].load === "storm" ? maxConcurrency : 2;
 }
 
+/**
+ * The connections with which one instance of scale-pools reads Nomad. After a cold start, each node and job costs a request.
+ * `checkConnections` counts a share for register-node, which never calls Nomad. scale-pools gets what run-runbook's two
+ * instances and its own client for rebalancing leave of that share, up to three times the usual number.
+ */
+export function readerSocketsOf({ nomad, functions: { maxConcurrency } }: Config): number {
+  const instancesOf = (name: FunctionName): number => concurrencyOf(name, maxConcurrency);
+  const spare = instancesOf("register-node") - instancesOf("run-runbook") - 1;
+  const factor = Math.floor(spare / instancesOf("scale-pools"));
+  return nomad.maxSockets * Math.min(3, Math.max(1, factor));
+}
+
 /** Requires exactly one network: an existing VPC in `vpc`, or a new VPC in `cluster.network`. */
 function checkNetwork({ vpc, cluster }: z.output<typeof Fields>, context: z.RefinementCtx): void {
   if (Boolean(vpc) !== Boolean(cluster?.network)) return;
