@@ -15,5 +15,7 @@ interface Sized {
 export function memoryOf(name: FunctionName, { functions, cluster }: Sized): number {
   const pools = (FUNCTIONS[name].readsAllNodes && cluster?.pools) || [];
   const needed = MEGABYTES_PER_NODE * pools.reduce((sum, { maxSize }) => sum + maxSize, 0);
-  return functions.memoryMegabytes ?? Math.min(MEGABYTES.max, Math.max(MEGABYTES.usual, needed));
+  // The copy drops the non-enumerable default of infra/read-config.ts.
+  const { memoryMegabytes } = { ...functions };
+  return memoryMegabytes ?? Math.min(MEGABYTES.max, Math.max(MEGABYTES.usual, needed));
 }
