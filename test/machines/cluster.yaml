@@ -5,7 +5,7 @@ region: eu-central-1
 cluster:
   network: {cidr: 10.77.0.0/16}
   nomadDatacenter: dc1
-  servers: {count: 3}
+  servers: {count: 3, setup: {script: "#!/bin/bash"}}
   # The agents' files are made for these. The hosts get the versions and checksums of the packed archives.
   software:
     nomad:

@@ -1,6 +1,8 @@
+import { hash } from "node:crypto";
 import { cpSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { expect, onTestFinished } from "vitest";
+import { setTimeout as pause } from "node:timers/promises";
+import { expect, onTestFinished, test } from "vitest";
 import { assetFolder, userDataOf } from "../aws/assembly.ts";
 import { ASSEMBLY, CONFIG_FILE, MACHINE_LOGS } from "../settings.ts";
 import {
@@ -13,6 +15,7 @@ import {
   until,
   untilPrinted,
 } from "./cluster.ts";
+import { awaitServers } from "./outages.ts";
 import { awaitReplacement } from "./replacements.ts";
 import { step } from "./requests.ts";
 
@@ -72,14 +75,38 @@ export function setupScript() {
       CONFIG_FILE,
     );
   });
+
+  test("a roll of the servers to a failing script keeps all three for 30 minutes", {
+    timeout: 45 * 60_000,
+  }, async () => {
+    const before = await inService("servers");
+    expect(before).toHaveLength(3);
+    onTestFinished(deployScript(FAILING, "Servers", "test-servers"));
+    const endsAt = Date.now() + 30 * 60_000;
+    const flags = ["--instances", "all", "--reason", "a test", "--follow"];
+    const roll = run("drover", "run", "roll-group", "test-servers", ...flags).catch(String);
+    while (Date.now() < endsAt) {
+      expect(await inService("servers")).toEqual(before);
+      await pause(2_000);
+    }
+    expect((await roll).replace(/\s+/g, " ")).toMatch(new RegExp(`stopped.*${WORDS.source}`));
+    expect(await members("servers")).toMatchObject(
+      before.map((InstanceId) => ({
+        InstanceId,
+        HealthStatus: "Healthy",
+        ProtectedFromScaleIn: false,
+      })),
+    );
+    await awaitServers();
+  });
 }
 
-/** Stands for a deployment of the pools with another script. @returns the way back. */
-function deployScript(script: string): () => void {
-  const template = join(ASSEMBLY, "Pools.template.json");
+/** Stands for a deployment of a group with another script. @returns the way back. */
+function deployScript(script: string, stack = "Pools", group = "test-default"): () => void {
+  const template = join(ASSEMBLY, `${stack}.template.json`);
   const deployed = readFileSync(template, "utf8");
-  const [asset] = /\w{64}/.exec(userDataOf("test-default"));
-  const changed = "0".repeat(64);
+  const [asset] = /\w{64}/.exec(userDataOf(group));
+  const changed = hash("sha256", asset + script);
   cpSync(assetFolder(asset), assetFolder(changed), { recursive: true });
   writeFileSync(join(assetFolder(changed), "setup"), script);
   writeFileSync(template, deployed.replaceAll(asset, changed));
