@@ -9,6 +9,10 @@ import {
   RestartsItem,
 } from "../../core/contracts/stored/capacity.ts";
 import {
+  FAILED_LAUNCHES_ITEM,
+  FailedLaunchesItem,
+} from "../../core/contracts/stored/failed-launches.ts";
+import {
   FIRST_START_ITEM,
   FirstStartItem,
   FirstStartLine,
@@ -109,6 +113,7 @@ const KINDS: readonly (readonly [{ readonly pk: string; readonly sk?: string }, 
   [REPORTED_PROBLEMS_ITEM, ReportedProblemsItem],
   [{ pk: "pool", sk: BUDGET_SORT_KEY }, BudgetItem],
   ...Object.values(BREAKER_SORT_KEYS).map((sk) => [{ pk: "group", sk }, BreakerItem] as const),
+  [FAILED_LAUNCHES_ITEM, FailedLaunchesItem],
   [SETUP_ITEM, SetupItem],
   [{ pk: "group", sk: TRIALS_SORT_KEY }, TrialsItem],
   [LOCAL_DATA_ITEM, LocalDataItem],

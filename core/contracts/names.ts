@@ -132,6 +132,8 @@ export const METRICS = {
   volumeUnusable: "VolumesUnusable",
   volumeBackupTooOld: "VolumeBackupsTooOld",
   setupFailing: "SetupScriptsFailing",
+  /** A group still launches the machines that have failed in a roll. */
+  launchesFailing: "LaunchesFailing",
   /** The sweep could not read one of its sources. */
   sweepBlind: "SweepSourcesUnread",
   /** The sweep sent an overdue tick again. */

@@ -1,16 +1,7 @@
-import type { ScalingGroup } from "../cluster/ports/aws.ts";
+import type { Machine, ScalingGroup } from "../cluster/ports/aws.ts";
 import type { PatchedGroup } from "../contracts/config/patching.ts";
-import type { InstanceId } from "../contracts/ids.ts";
 import { isInService } from "../contracts/lifecycle.ts";
 import type { RunItem } from "../contracts/stored/run-item.ts";
-
-/** An instance of a group, or of its warm pool, as EC2 knows it. */
-export interface Machine {
-  readonly id: InstanceId;
-  readonly image: string;
-  readonly launchedAt: Date;
-  readonly isEnding: boolean;
-}
 
 /** A group with its images. */
 export interface Fleet extends ScalingGroup {

@@ -5,6 +5,7 @@ import { PortError } from "../engine/ports/index.ts";
 import { HOLD_POLL_SECONDS } from "../nodes/cordons.ts";
 import { CORDON_POLL_SECONDS, endCordon, keepCordon, renewCordon } from "./cordon.ts";
 import { beginEmptying, concludeEmptying, refuseEmptying } from "./empty.ts";
+import { concludeFailedLaunches } from "./failed-launches.ts";
 import {
   awaitNodes,
   concludeNodes,
@@ -151,7 +152,10 @@ function decide(roll: Roll): RunResult {
   const ofSteps = firstResult(stepsOf(roll.record), roll) as RunResult;
   const result = ofSteps.kind === "again" ? ofSteps : concludeKeptPools(roll, ofSteps);
   if (result.kind === "again") return result;
-  return firstResult(CONCLUDE, roll) ?? end(roll, recordRemainingOutdated(roll, result));
+  return (
+    firstResult(CONCLUDE, roll) ??
+    end(roll, concludeFailedLaunches(roll, recordRemainingOutdated(roll, result)))
+  );
 }
 
 function stepsOf(record: RunRecord): readonly RollStep[] {
@@ -190,10 +194,12 @@ function recordRemainingOutdated(roll: Roll, result: Finish<RunOutcome>): Finish
   return { ...result, why: `${result.why}; still outdated: ${named(stayed)}` };
 }
 
-/** A run does not finish before its cordon is lifted, and the group has its former size. */
+/** A run does not finish before its cordon is lifted, and the group has its former size and a working image. */
 function end(roll: Roll, result: Finish<RunOutcome>): RunResult {
   const { count, raiseTo, maximum, evacuate } = roll.surge;
-  if (!(count || raiseTo || maximum || evacuate || roll.record.cordon))
+  const { cordon, patch } = roll.record;
+  const mustRevert = patch?.verdict === "rejected" && !patch.limit;
+  if (!(count || raiseTo || maximum || evacuate || cordon || mustRevert))
     return { ...result, why: withEffects(result.why, roll.record) };
   roll.updateSurge({ ending: { outcome: result.outcome, why: result.why, at: roll.now } });
   return again(1, PERSIST_BEFORE_ACTING);

@@ -1,3 +1,4 @@
+import type { Machine } from "../cluster/ports/aws.ts";
 import { isServersGroup } from "../contracts/config/cluster.ts";
 import { patchedGroups } from "../contracts/config/patching.ts";
 import { groupOfRun } from "../contracts/stored/run-item.ts";
@@ -6,7 +7,7 @@ import { secondsBetween } from "../contracts/util/time.ts";
 import { again, finish } from "../engine/engine.ts";
 import { statusOf } from "../nodes/status.ts";
 import { describeModeHold, stopIfLate } from "./guards.ts";
-import { type Machine, PatchState } from "./images.ts";
+import { PatchState } from "./images.ts";
 import type { Roll, RunResult } from "./roll.ts";
 import type { NodeParts, RunRecord } from "./view.ts";
 
@@ -18,7 +19,7 @@ import type { NodeParts, RunRecord } from "./view.ts";
 const POLL_SECONDS = 60;
 
 /** Undefined if the group does not exist, or patching is not configured for it. */
-function stateOf(roll: Roll): PatchState | undefined {
+export function stateOf(roll: Roll): PatchState | undefined {
   const group = patchedGroups(roll.config).find(({ name }) => name === roll.groupName);
   const fleet = group && roll.read("fleet");
   return group && fleet && new PatchState(group, fleet, [...roll.read("runs"), roll.record]);
@@ -121,20 +122,32 @@ const MAX_JUDGED = 20;
  * @returns the reason, if this call has rejected the image.
  */
 function judgeImage(roll: Roll, { fleet }: PatchState): string | undefined {
-  const { patch: { image, previous, verdict, beganAt = roll.now } = {}, stopped } = roll.record;
+  const { patch: { image, previous, verdict, beganAt = roll.now } = {} } = roll.record;
   if (!previous || verdict === "rejected" || roll.asked.dryRun) return undefined;
   const ofImage = fleet.machines.filter((each) => each.image === image);
-  const tried = ofImage.filter(({ launchedAt }) => launchedAt >= beganAt);
-  const hasStopped = ofImage.some(
-    ({ id }) => id === stopped?.failedInstance && !hasOtherCause(roll.readEach("record", [id])[0]),
-  );
-  const cause =
-    findJoinFailure(roll, verdict ? [] : tried.slice(-MAX_JUDGED)) ?? (hasStopped && stopped?.why);
+  const cause = findMachineFailure(roll, ofImage, verdict ? undefined : beganAt);
   if (!cause) return undefined;
   const why = `image ${image} is rejected, since ${cause}`;
   roll.updateImagePatching({ verdict: "rejected" });
   roll.notes.push(why);
   return why;
+}
+
+/**
+ * How one of these machines has made the roll stop, or has failed to join.
+ * @param trialAt failed joins count from this time on. @default they don't count
+ */
+export function findMachineFailure(
+  roll: Roll,
+  machines: readonly Machine[],
+  trialAt?: Date,
+): string | undefined {
+  const { stopped } = roll.record;
+  const tried = machines.filter(({ launchedAt }) => trialAt && launchedAt >= trialAt);
+  const hasStopped = machines.some(
+    ({ id }) => id === stopped?.failedInstance && !hasOtherCause(roll.readEach("record", [id])[0]),
+  );
+  return findJoinFailure(roll, tried.slice(-MAX_JUDGED)) ?? (hasStopped ? stopped?.why : undefined);
 }
 
 function findJoinFailure(roll: Roll, machines: readonly Machine[]): string | undefined {
@@ -163,6 +176,10 @@ export function settleImage(roll: Roll): RunResult | undefined {
   if (!patch || roll.asked.dryRun || (!patch.limit && stopped)) return undefined;
   const before = stateOf(roll);
   if (before && patch.limit) judgeImage(roll, before);
+  return revertImage(roll);
+}
+
+export function revertImage(roll: Roll): RunResult | undefined {
   const state = stateOf(roll);
   if (!state) return undefined;
   const { imageProblem, fleet } = state;

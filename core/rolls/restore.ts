@@ -9,6 +9,7 @@ import { again, finish } from "../engine/engine.ts";
 import { HOLD_POLL_SECONDS, type Steered } from "../nodes/cordons.ts";
 import { statusOf } from "../nodes/status.ts";
 import { endCordon, keepCordon, planCordon } from "./cordon.ts";
+import { revertRejectedImage } from "./failed-launches.ts";
 import { followAll, idsOf, repeatRequests } from "./follow.ts";
 import { runsBatchJob, wouldRestart } from "./forecast.ts";
 import { findGroup } from "./group.ts";
@@ -26,6 +27,7 @@ import { lacksCapacity, surplusOf } from "./window.ts";
 export const RESTORE: readonly RollStep[] = [
   followSurplus,
   keepCordon,
+  revertRejectedImage,
   trackProgress,
   cancelUnlaunchedSurge,
   awaitMode,

@@ -4,6 +4,7 @@ import { type Policies, policiesOf } from "../contracts/config/groups.ts";
 import type { Config } from "../contracts/config/index.ts";
 import type { RunbookRequestOf } from "../contracts/events/runbooks.ts";
 import type { GroupName, InstanceId, NodeId } from "../contracts/ids.ts";
+import type { FailedLaunch } from "../contracts/stored/failed-launches.ts";
 import { groupOfRun, type RunNode } from "../contracts/stored/run-item.ts";
 import { again, type Result } from "../engine/engine.ts";
 import { PortError } from "../engine/ports/index.ts";
@@ -27,6 +28,7 @@ export type RollAction =
   /** Sets the image in the group's launch template. */
   | { readonly kind: "try-image" | "revert-image"; readonly image: string; readonly text: string }
   | { readonly kind: "start-probe" | "end-probe"; readonly run: ProbeRun }
+  | { readonly kind: "report-launches"; readonly failure: FailedLaunch }
   /** Terminates instances of the warm pool. */
   | { readonly kind: "terminate"; readonly ids: readonly InstanceId[] };
 

@@ -1,6 +1,6 @@
 import type { SizedGroup } from "../cluster/group-size.ts";
 import type { BlockedEvaluation } from "../cluster/picture.ts";
-import type { GroupMember, ScalingGroup } from "../cluster/ports/aws.ts";
+import type { GroupMember, Launches, ScalingGroup } from "../cluster/ports/aws.ts";
 import type { Allocation, NomadNode } from "../cluster/ports/cluster.ts";
 import type { Mode } from "../cluster/ports/index.ts";
 import type { ProbeResult } from "../cluster/ports/probes.ts";
@@ -42,6 +42,7 @@ export interface Parts {
   readonly size: SizedGroup | undefined;
   /** The same group with its images. Undefined also if it is not patched. */
   readonly fleet: Fleet | undefined;
+  readonly launches: Launches | undefined;
   /** A scaling policy sets the group's size. */
   readonly isAutoscaled: boolean;
   readonly mode: Mode;
@@ -78,6 +79,8 @@ export interface NodeParts {
   readonly services: readonly string[];
   /** The system jobs for which a new instance has to wait before it counts as healthy. */
   readonly awaitedJobs: readonly string[];
+  /** The group launches what the instance was launched from, apart from the image. */
+  readonly differsOnlyInImage: boolean;
   /** Why the instance's launch was abandoned, according to its journal, unless the cause was not its image. */
   readonly abandoned: string | undefined;
 }

@@ -56,6 +56,7 @@ const SHOWN_IN: Readonly<Record<keyof typeof METRICS, keyof typeof GRAPHS>> = {
   volumeFull: "late",
   volumeUnusable: "late",
   volumeBackupTooOld: "late",
+  launchesFailing: "late",
   setupFailing: "late",
   servicesDown: "late",
   newServiceOutages: "late",

@@ -130,6 +130,7 @@ export const FUNCTION_PERMISSIONS: Readonly<
         "autoscaling:DescribeWarmPool",
         "ec2:DescribeInstanceStatus",
         "ec2:DescribeInstances",
+        "ec2:DescribeLaunchTemplates",
         "ec2:DescribeSpotInstanceRequests",
         "ssm:DescribeInstanceInformation",
       ),

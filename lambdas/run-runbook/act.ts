@@ -81,6 +81,8 @@ export async function carryOut(
       const setAt = action.kind === "try-image" ? pass.now : undefined;
       return pass.update({ patch: { ...pass.record.patch, setAt } });
     }
+    case "report-launches":
+      return pass.ports.failedLaunches.put(action.failure);
     case "terminate": {
       const text = `terminated ${action.ids.join(", ")} in the warm pool, since their image was rejected`;
       return pass.act(text, () => images.terminate(action.ids));

@@ -106,8 +106,11 @@ async function continueRun(
     const continued = (run.continued ?? 0) + 1;
     // Unless the run's image has passed its trial, the run also chooses the image again. A rejected image thus gets another
     // trial.
-    const patch =
-      run.patch?.verdict === "passed" ? run.patch : run.patch && { limit: run.patch.limit };
+    // An owner's roll has `patch` only for its verdict, and unlike a run that only reverts, it has counted its instances.
+    const { limit, verdict } = run.patch ?? {};
+    const isPatching = run.patch && (limit || run.total === undefined);
+    const untried = isPatching ? { limit } : undefined;
+    const patch = verdict === "passed" ? run.patch : untried;
     const { maximum } = run.surge ?? {};
     return {
       ...run,

@@ -6,6 +6,7 @@ import { SSMClient } from "@aws-sdk/client-ssm";
 import { createAutoScaling } from "../../core/clients/aws/auto-scaling.ts";
 import { redrive } from "../../core/clients/aws/dead-letters.ts";
 import { putEvent } from "../../core/clients/aws/event-bridge.ts";
+import { createFailedLaunches } from "../../core/clients/aws/failed-launches.ts";
 import { createGroupSizes, readScalingPolicies } from "../../core/clients/aws/group-sizes.ts";
 import { createDataInventory } from "../../core/clients/aws/local-data.ts";
 import { createGroups } from "../../core/clients/aws/outdated.ts";
@@ -97,6 +98,7 @@ export async function composeRunner(
     },
     protectedServers: createProtectedServers(documents, table),
     inventory: createDataInventory(documents, table),
+    failedLaunches: createFailedLaunches(documents, table),
     setups: createSetupFailures(documents, table, config),
     services: createServicesRecord(documents, table),
     images: createImages(autoScaling, ec2, ssm),

@@ -1,4 +1,5 @@
 import { createHash } from "node:crypto";
+import type { Machine } from "../../core/cluster/ports/aws.ts";
 import { isServersGroup } from "../../core/contracts/config/cluster.ts";
 import { dayName } from "../../core/contracts/config/groups.ts";
 import { patchedGroups } from "../../core/contracts/config/patching.ts";
@@ -6,7 +7,7 @@ import { periodsOf } from "../../core/contracts/config/windows.ts";
 import { parseRunbookRequest, runIdOf } from "../../core/contracts/events/runbooks.ts";
 import { METRICS } from "../../core/contracts/names.ts";
 import { addSeconds, secondsBetween } from "../../core/contracts/util/time.ts";
-import { type Machine, PatchState } from "../../core/rolls/images.ts";
+import { PatchState } from "../../core/rolls/images.ts";
 import type { RunRecord } from "../../core/rolls/view.ts";
 import type { Runner } from "./run.ts";
 

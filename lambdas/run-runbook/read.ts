@@ -76,6 +76,7 @@ const PARTS: {
     const group = patchedGroups(config).find(({ name }) => name === groupName);
     return group && ports.images.fleet(group);
   },
+  launches: ({ groupName }, { ports }) => ports.groups.launches(groupName),
   isAutoscaled: async ({ groupName }, { ports }) =>
     (await ports.sizes.policies(groupName)).length > 0,
   mode: async ({ groupName }, { ports }) => (await ports.control.modes())(groupName),
@@ -147,6 +148,8 @@ const NODE_PARTS: {
     return nodes.map((id) => byNode.get(id ?? "") ?? []);
   },
   awaitedJobs: (ids, roll, pass) => Promise.all(ids.map((id) => readAwaitedJobs(id, roll, pass))),
+  differsOnlyInImage: (ids, { groupName }, { ports }) =>
+    Promise.all(ids.map((id) => ports.images.differsOnlyInImage(groupName, id))),
   abandoned: (ids, _roll, { ports }) => Promise.all(ids.map(ports.runs.whyAbandoned)),
 };
 

@@ -1,10 +1,11 @@
 import type { GroupSizes } from "../../core/cluster/group-size.ts";
 import type { ClusterReader, ServicesRecord } from "../../core/cluster/picture.ts";
-import type { AutoScaling } from "../../core/cluster/ports/aws.ts";
+import type { AutoScaling, Launches } from "../../core/cluster/ports/aws.ts";
 import type { Nomad } from "../../core/cluster/ports/cluster.ts";
 import type {
   Control,
   DataInventory,
+  FailedLaunches,
   Hints,
   Nodes,
   SetupFailures,
@@ -47,6 +48,8 @@ export interface Runs extends Records<RunId, RunRecord> {
 export interface Images {
   /** Never from a cache. @returns undefined when there is no such group. */
   fleet(group: PatchedGroup): Promise<Fleet | undefined>;
+  /** Whether the group launches what this instance was launched from, apart from the image. */
+  differsOnlyInImage(group: GroupName, id: string): Promise<boolean>;
   /** Has a group use a new version of its launch template that differs in the image only. */
   launch(group: GroupName, image: string, description: string): Promise<void>;
   /** Terminates instances through EC2: Auto Scaling can't terminate those of a warm pool. */
@@ -78,12 +81,14 @@ export interface RunPorts {
      * @returns undefined when there is no such group.
      */
     toRoll(name: GroupName, launchedBefore?: Date): Promise<GroupToRoll | undefined>;
+    launches(name: GroupName): Promise<Launches | undefined>;
   };
   readonly sizes: GroupSizes & {
     setMaximum(name: GroupName, maxSize: number): Promise<void>;
     /** The scaling policies that set the group's size. */
     policies(name: GroupName): Promise<readonly string[]>;
   };
+  readonly failedLaunches: Pick<FailedLaunches, "put">;
   readonly setups: SetupFailures;
   readonly protectedServers: Pick<ProtectedServers, "read">;
   readonly inventory: Pick<DataInventory, "read">;

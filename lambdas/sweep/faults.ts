@@ -22,6 +22,7 @@ const METRIC_OF: Readonly<Record<string, MetricName>> = {
   "group-unmanaged": METRICS.groupUnmanaged,
   "node-left-pool": METRICS.nodeLeftPool,
   "node-mismatch": METRICS.nodeMismatch,
+  "launches-failing": METRICS.launchesFailing,
   "setup-failing": METRICS.setupFailing,
   "image-too-old": METRICS.imageTooOld,
   "software-too-old": METRICS.softwareTooOld,

@@ -4,8 +4,10 @@ import { EventBridgeClient } from "@aws-sdk/client-eventbridge";
 import { SQSClient } from "@aws-sdk/client-sqs";
 import { createCapacityJournal } from "../../core/clients/aws/capacity.ts";
 import { createOutcomes } from "../../core/clients/aws/event-bridge.ts";
+import { createFailedLaunches } from "../../core/clients/aws/failed-launches.ts";
 import { createExpiringSnapshots } from "../../core/clients/aws/final-snapshots.ts";
 import { createDataInventory } from "../../core/clients/aws/local-data.ts";
+import { createGroups } from "../../core/clients/aws/outdated.ts";
 import { createControl } from "../../core/clients/aws/records.ts";
 import { createServicesRecord } from "../../core/clients/aws/services.ts";
 import { createSetupFailures } from "../../core/clients/aws/setup-failures.ts";
@@ -70,13 +72,14 @@ export async function composeSweep(
   const wiring = wire(environment, surroundings);
   const { clock, documents, openClient, within, newId } = wiring;
   const queues = openClient(SQSClient);
+  const autoScaling = openClient(AutoScalingClient);
   const ec2 = openClient(EC2Client);
   const vault = await openVaultForTokens(wiring);
   const consul = await consulOptions(wiring, vault);
   const ports = {
     nomad: createSweepNomadClient(await nomadOptions(wiring, vault)),
     consul: consul && createSweepConsulClient(consul),
-    groups: createSweepGroupsClient(openClient(AutoScalingClient)),
+    groups: createSweepGroupsClient(autoScaling),
     instances: createSweepInstancesClient(ec2),
     images: createImageSurvey(ec2, clock),
     snapshots: createExpiringSnapshots(ec2, config.name),
@@ -93,6 +96,8 @@ export async function composeSweep(
     }),
     services: createServicesRecord(documents, table),
     inventory: createDataInventory(documents, table),
+    failedLaunches: createFailedLaunches(documents, table),
+    launches: createGroups(autoScaling, ec2).launches,
     setups: createSetupFailures(documents, table, config),
     runs: createSweepRuns(documents, table, clock),
     ticks: createFlowTicks(queues, hintQueues),

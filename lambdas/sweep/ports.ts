@@ -4,6 +4,7 @@ import type {
   GroupInstance,
   Instance,
   InstanceStatus,
+  Launches,
   LifecycleHook,
   VolumeBackup,
 } from "../../core/cluster/ports/aws.ts";
@@ -18,6 +19,7 @@ import type {
 import type {
   Control,
   DataInventory,
+  FailedLaunches,
   Hints,
   Outcomes,
   Probe,
@@ -210,6 +212,9 @@ export interface SweepPorts {
   /** The list of services with their replicas and problems, which scale-pools stores. */
   readonly services: Pick<ServicesRecord, "get">;
   readonly inventory: DataInventory;
+  readonly failedLaunches: Pick<FailedLaunches, "all" | "remove">;
+  /** Undefined if the group does not exist. */
+  launches(group: GroupName): Promise<Launches | undefined>;
   readonly setups: Pick<SetupFailures, "current">;
   readonly snapshots: ExpiringSnapshots;
   /** The backups of the kept volume with this key, the oldest first. Errors are a `PortError` of system `ec2`. */

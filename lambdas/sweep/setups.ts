@@ -5,8 +5,8 @@ import type { Faults } from "./faults.ts";
 import type { SweepPorts } from "./ports.ts";
 import type { TryCall } from "./sweeper.ts";
 
-/** Within this time, patching takes back a new image on which the script fails. */
-const GRACE_SECONDS = 120;
+/** Within this time, a roll takes back a new image whose machines fail. */
+export const GRACE_SECONDS = 120;
 
 /**
  * Raises the alarm for the groups whose setup script fails. The alarm outlasts the failed instance, since the next one, which

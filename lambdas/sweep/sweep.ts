@@ -14,6 +14,7 @@ import { addSeconds, secondsBetween, TIMINGS } from "../../core/contracts/util/t
 import { secondsLeft } from "../../core/engine/ports/deadline.ts";
 import { findAgeingSoftware } from "./ageing.ts";
 import { checkCoverage } from "./coverage.ts";
+import { checkFailedLaunches } from "./failed-launches.ts";
 import { Faults } from "./faults.ts";
 import { expireSnapshots } from "./final-snapshots.ts";
 import { checkGroupsAndHooks } from "./groups-and-hooks.ts";
@@ -140,7 +141,11 @@ async function findProblems(
   let after = { ...memory, loneVoters };
   let volumes = before.report?.volumes;
   let missingHooks: SweepReport["missingHooks"];
+  let failedLaunches = before.report?.failedLaunches;
   const checks = awaitAll([
+    checkFailedLaunches(survey, faults, ports, tryCall).then((gaps) => {
+      if (gaps) failedLaunches = gaps.length > 0 ? gaps : undefined;
+    }),
     checkKeptVolumes(survey, volumes ?? [], faults, ports, tryCall).then((kept) => {
       volumes = kept.reports.length > 0 ? kept.reports : undefined;
       return sendHints(kept.findings, sweeper, tryRecordsCall);
@@ -174,6 +179,7 @@ async function findProblems(
     volumes,
     coverage,
     missingHooks,
+    failedLaunches,
   };
   await remember(after, seen, status === "rejected");
   await checks;

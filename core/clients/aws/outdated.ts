@@ -1,3 +1,4 @@
+import { hash } from "node:crypto";
 import type {
   AutoScalingClient,
   AutoScalingGroup,
@@ -9,8 +10,9 @@ import {
   type Instance,
   paginateDescribeInstances,
 } from "@aws-sdk/client-ec2";
-import type { LaunchTemplates } from "../../cluster/ports/aws.ts";
+import type { Launches, LaunchTemplates, Machine } from "../../cluster/ports/aws.ts";
 import { type GroupName, InstanceId } from "../../contracts/ids.ts";
+import { isInService } from "../../contracts/lifecycle.ts";
 import type { Clock } from "../../engine/ports/index.ts";
 import { cachedFor, RECENT_SECONDS } from "../cache.ts";
 import { listGroups, readScalingGroup } from "./auto-scaling.ts";
@@ -28,7 +30,51 @@ export function createGroups(autoScaling: AutoScalingClient, ec2: EC2Client) {
         : await findOutdated(ec2, group);
       return { ...readScalingGroup(group), outdated, leftOver: leftByEarlierRoll(group, outdated) };
     },
+    async launches(name: GroupName): Promise<Launches | undefined> {
+      const [group] = await listGroups(autoScaling, [name]);
+      if (!group) return undefined;
+      const [templates, instances] = await Promise.all([
+        currentTemplates(ec2, group),
+        listInstances(ec2, name),
+      ]);
+      const { LaunchConfigurationName, MixedInstancesPolicy } = group;
+      const launched = [
+        [...templates],
+        LaunchConfigurationName,
+        MixedInstancesPolicy?.LaunchTemplate,
+      ];
+      const machines = instances
+        .filter(
+          (each) => LaunchConfigurationName || templates.has(nameOf(templateOfInstance(each))),
+        )
+        .map(machineOf);
+      const inService = new Set(
+        readScalingGroup(group)
+          .members.filter(isInService)
+          .map(({ instanceId }) => instanceId),
+      );
+      const serving = machines.map(({ id }) => id).filter((id) => inService.has(id));
+      return { digest: hash("sha1", JSON.stringify(launched)), machines, serving };
+    },
   };
+}
+
+/** Converts the SDK's instance. */
+export function machineOf({
+  InstanceId: id,
+  ImageId = "",
+  LaunchTime = new Date(),
+  State,
+}: Instance): Machine {
+  const isEnding = /^(shutting-down|terminated)$/.test(State?.Name ?? "");
+  return { id: InstanceId.parse(id), image: ImageId, launchedAt: LaunchTime, isEnding };
+}
+
+/** EC2 tags an instance with its launch template. Unlike its group's list, the tags outlast the instance's termination. */
+export function templateOfInstance({ Tags = [] }: Instance): LaunchTemplateSpecification {
+  const tag = (name: string): string | undefined =>
+    Tags.find(({ Key }) => Key === `aws:ec2launchtemplate:${name}`)?.Value;
+  return { LaunchTemplateId: tag("id"), Version: tag("version") };
 }
 
 /** The outdated instances that an unfinished earlier roll has launched: their template version is newer than the oldest in use. */
@@ -92,7 +138,7 @@ export async function findOutdated(client: EC2Client, group: AutoScalingGroup) {
 }
 
 /** Whether the group lists its instance types and `type` is not among them. Attribute-based selection lists no types. */
-function isInstanceTypeRemoved(
+export function isInstanceTypeRemoved(
   type: string | undefined,
   { MixedInstancesPolicy }: AutoScalingGroup,
 ): boolean {

@@ -54,6 +54,24 @@ export interface LaunchTemplates {
   outdated(group: GroupName): Promise<ReadonlySet<InstanceId>>;
 }
 
+/** An instance of a group, or of its warm pool, as EC2 knows it. */
+export interface Machine {
+  readonly id: InstanceId;
+  readonly image: string;
+  readonly launchedAt: Date;
+  readonly isEnding: boolean;
+}
+
+/** What a group launches now. */
+export interface Launches {
+  /** Changes with the launch template's version, also under `$Latest`, and with the instance types. */
+  readonly digest: string;
+  /** The instances of that version, including those terminated within about the last hour. */
+  readonly machines: readonly Machine[];
+  /** The members of that version that are in service. */
+  readonly serving: readonly InstanceId[];
+}
+
 /** Identifies one wait of an instance at a hook. */
 export interface LifecycleAction {
   readonly group: GroupName;

@@ -3,6 +3,7 @@ import type { FindingDetail, OutcomeDetail } from "../../contracts/events/outcom
 import type { GroupName, InstanceId, NodeId, NomadNodeId, RunId } from "../../contracts/ids.ts";
 import type { FlowName } from "../../contracts/names.ts";
 import type { CapacityItem, Restart } from "../../contracts/stored/capacity.ts";
+import type { FailedLaunch } from "../../contracts/stored/failed-launches.ts";
 import type { DataLoss, Inventory } from "../../contracts/stored/local-data.ts";
 import type { Mode, withMode } from "../../contracts/stored/mode.ts";
 import type { NodeItem } from "../../contracts/stored/node-item.ts";
@@ -238,6 +239,14 @@ export interface SetupFailures {
   add(failure: Omit<SetupFailure, "digest" | "since">): Promise<void>;
   /** @param from keeps a failure that has lasted since before this time. */
   clear(group: GroupName, from?: Date): Promise<void>;
+}
+
+/** At most one for each group. Errors are a `PortError` of system `dynamodb`. */
+export interface FailedLaunches {
+  all(): Promise<FailedLaunch[]>;
+  put(failure: FailedLaunch): Promise<void>;
+  /** Keeps a later failure of the same group. */
+  remove(failure: FailedLaunch): Promise<void>;
 }
 
 export interface Setups extends SetupFailures {

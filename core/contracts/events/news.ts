@@ -172,6 +172,11 @@ export const NEWS = {
       meanwhile: "The running machines keep their allocations.",
       needsYou: true,
     },
+    "launches-failing": {
+      says: "still launches the machines that have failed in a roll",
+      meanwhile: "The running machines keep their allocations.",
+      needsYou: true,
+    },
     "image-too-old": {
       says: "the machine image is too old",
       meanwhile: KEEPS_RUNNING,

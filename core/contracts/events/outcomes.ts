@@ -70,6 +70,7 @@ export const FINDINGS = [
   "node-left-pool",
   "node-mismatch",
   "setup-failing",
+  "launches-failing",
   "image-too-old",
   "software-too-old",
   "volume-filling",

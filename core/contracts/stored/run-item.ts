@@ -223,7 +223,7 @@ export const RunItem = WorkItem.extend({
   tasksUnread: z.boolean().optional(),
   /** The outdated instances that were still there when a roll ended. */
   stayed: z.array(InstanceId).readonly().optional(),
-  /** Marks a roll that Drover has begun because of the group's maximum age. */
+  /** Marks a roll that Drover has begun because of the group's maximum age. An owner's roll gets it when it rejects an image. */
   patch: z
     .object({
       /** Instances launched and images built before this time are too old. Without a limit, the run only rolls back an image. */

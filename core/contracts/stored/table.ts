@@ -80,7 +80,7 @@ const SiteReport = z.object({
 });
 export type SiteReport = z.output<typeof SiteReport>;
 
-/** A reason why Drover does not watch some instances, or not as they are, with the repair. */
+/** A reason why Drover can't watch or repair some instances, with the remedy. */
 const Gap = z.object({ title: z.string(), why: z.string(), command: z.string() });
 export type Gap = z.output<typeof Gap>;
 
@@ -109,6 +109,7 @@ export const SweepReport = z.object({
   ageing: z.array(Ageing).readonly().optional(),
   /** The groups that can't launch machines because of their setup script. `why` ends with the repair. */
   failingSetups: z.array(SetupFailure).readonly().optional(),
+  failedLaunches: z.array(Gap).readonly().optional(),
   missingHooks: z.array(Gap).readonly().optional(),
   coverage: Coverage.optional(),
   sites: z.array(SiteReport).readonly().optional(),

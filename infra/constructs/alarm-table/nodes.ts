@@ -1,4 +1,5 @@
 import { setupsOf } from "../../../core/contracts/config/cluster.ts";
+import { functionsOf } from "../../../core/contracts/config/index.ts";
 import { hasKeptVolumes } from "../../../core/contracts/config/volumes.ts";
 import { FLOW_NAMES, METRICS } from "../../../core/contracts/names.ts";
 import { ALL_ENDED, type AlarmTable, ENDED, IN_WORK, OUTAGE, SINGLE_COUNT } from "./entry.ts";
@@ -168,6 +169,15 @@ export const NODE_ALARMS = {
     withinMinutes: 5,
     means: "A group's setup script fails, so none of its machines can be added or replaced.",
     commands: [IN_WORK],
+  },
+  "launches-failing": {
+    of: ["sweep"],
+    isNeeded: (config) => functionsOf(config).includes("run-runbook"),
+    metric: METRICS.launchesFailing,
+    withinMinutes: 5,
+    means:
+      "A group still launches the machines that have failed in a roll, so a repair may fail too.",
+    commands: ["drover status"],
   },
   "node-left-pool": {
     of: ["sweep"],

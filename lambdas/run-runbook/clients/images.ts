@@ -1,20 +1,27 @@
 import { hash } from "node:crypto";
+import { isDeepStrictEqual } from "node:util";
 import {
   type AutoScalingClient,
   type AutoScalingGroup,
+  type LaunchTemplateSpecification,
   UpdateAutoScalingGroupCommand,
 } from "@aws-sdk/client-auto-scaling";
 import {
   CreateLaunchTemplateVersionCommand,
   DescribeLaunchTemplateVersionsCommand,
   type EC2Client,
+  type ResponseLaunchTemplateData,
 } from "@aws-sdk/client-ec2";
 import { GetParametersCommand, type SSMClient } from "@aws-sdk/client-ssm";
 import { listGroups, readScalingGroup } from "../../../core/clients/aws/auto-scaling.ts";
 import { readImageDates, terminateInstances } from "../../../core/clients/aws/ec2.ts";
-import { listInstances } from "../../../core/clients/aws/outdated.ts";
+import {
+  isInstanceTypeRemoved,
+  listInstances,
+  machineOf,
+  templateOfInstance,
+} from "../../../core/clients/aws/outdated.ts";
 import { sdkCall } from "../../../core/clients/aws/sdk.ts";
-import { InstanceId } from "../../../core/contracts/ids.ts";
 import { PortError } from "../../../core/engine/ports/index.ts";
 import type { Images } from "../run.ts";
 
@@ -30,20 +37,31 @@ export function createImages(
       if (!group) return undefined;
       const [instances, launched, newest] = await Promise.all([
         listInstances(ec2, name),
-        parameter && readTemplateImage(ec2, group),
+        parameter && readTemplate(ec2, templateOf(group)).then((data) => data?.ImageId),
         parameter && readParameter(ssm, parameter).then((id) => ifOwnedBy(owners, id, ec2)),
       ]);
       const machines = instances
-        .map(({ InstanceId: id, ImageId = "", LaunchTime = new Date(), State }) => ({
-          id: InstanceId.parse(id),
-          image: ImageId,
-          launchedAt: LaunchTime,
-          isEnding: /^(shutting-down|terminated)$/.test(State?.Name ?? ""),
-        }))
+        .map(machineOf)
         .sort((a, b) => b.launchedAt.getTime() - a.launchedAt.getTime());
       const ids = [launched, newest, ...machines.map(({ image }) => image)];
       const createdAt = await readImageDates(ec2, new Set(ids.flatMap((id) => id || [])));
       return { ...readScalingGroup(group), machines, launched, newest, createdAt };
+    },
+
+    async differsOnlyInImage(name, id) {
+      const [[group], instances] = await Promise.all([
+        listGroups(autoScaling, [name]),
+        listInstances(ec2, name),
+      ]);
+      const instance = instances.find(({ InstanceId }) => InstanceId === id);
+      if (!group || !instance || isInstanceTypeRemoved(instance.InstanceType, group)) return false;
+      const [current, former] = [templateOf(group), templateOfInstance(instance)];
+      if (current.LaunchTemplateId !== former.LaunchTemplateId) return false;
+      const [one, other] = await Promise.all([
+        readTemplate(ec2, current),
+        readTemplate(ec2, former),
+      ]);
+      return isDeepStrictEqual({ ...one, ImageId: "" }, { ...other, ImageId: "" });
     },
 
     async launch(name, ImageId, VersionDescription) {
@@ -96,15 +114,14 @@ function templateOf(group: AutoScalingGroup | undefined) {
   throw new PortError("auto-scaling", "invalid", "the group has no launch template");
 }
 
-async function readTemplateImage(
+async function readTemplate(
   ec2: EC2Client,
-  group: AutoScalingGroup,
-): Promise<string | undefined> {
-  const { LaunchTemplateId, Version } = templateOf(group);
+  { LaunchTemplateId, Version = "$Default" }: LaunchTemplateSpecification,
+): Promise<ResponseLaunchTemplateData | undefined> {
   const found = await sdkCall("ec2", "ec2:DescribeLaunchTemplateVersions", () =>
     ec2.send(new DescribeLaunchTemplateVersionsCommand({ LaunchTemplateId, Versions: [Version] })),
   );
-  return found.LaunchTemplateVersions?.[0]?.LaunchTemplateData?.ImageId;
+  return found.LaunchTemplateVersions?.[0]?.LaunchTemplateData;
 }
 
 async function readParameter(ssm: SSMClient, name: string): Promise<string | undefined> {

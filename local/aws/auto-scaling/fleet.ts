@@ -100,7 +100,13 @@ export class Fleet {
       origin: "EC2",
     };
     group.members.set(id, member);
-    const tags = { ...group.template.tags, ...launch.tags, [GROUP_TAG]: group.name };
+    const tags = {
+      ...group.template.tags,
+      ...launch.tags,
+      [GROUP_TAG]: group.name,
+      "aws:ec2launchtemplate:id": group.launchTemplate.id,
+      "aws:ec2launchtemplate:version": String(member.templateVersion),
+    };
     const imageId = group.launchTemplate.imageOf();
     this.#ec2.run({ ...group.template, imageId, ...launch, id, zone: member.zone, tags });
     return member;

@@ -27,7 +27,10 @@ export function launchTemplateOperations({ ec2, autoScaling }: AwsModel): readon
   const describe = (template: LaunchTemplate, VersionNumber: number) => ({
     LaunchTemplateId: template.id,
     VersionNumber,
-    LaunchTemplateData: { ImageId: template.imageOf(VersionNumber) },
+    LaunchTemplateData: {
+      ImageId: template.imageOf(VersionNumber),
+      UserData: template.userDataOf(VersionNumber),
+    },
   });
   return [
     operation(DescribeLaunchTemplatesCommand, ({ LaunchTemplateIds = [] }) => ({
@@ -50,7 +53,7 @@ export function launchTemplateOperations({ ec2, autoScaling }: AwsModel): readon
       const { ClientToken = "", LaunchTemplateData } = input;
       const number =
         template.tokens.get(ClientToken) ??
-        template.addVersion(LaunchTemplateData.ImageId ?? template.imageOf(source));
+        template.addVersion(LaunchTemplateData.ImageId ?? template.imageOf(source), source);
       if (ClientToken) template.tokens.set(ClientToken, number);
       return { LaunchTemplateVersion: describe(template, number) };
     }),

@@ -11,6 +11,8 @@ export class LaunchTemplate {
   readonly tokens = new Map<string, number>();
   /** The images of the versions that have another one than the version before. */
   readonly #images = new Map<number, string>();
+  /** The source of each version that `addVersion` has made. */
+  readonly #sources = new Map<number, number>();
 
   constructor(id: string) {
     this.id = id;
@@ -30,9 +32,16 @@ export class LaunchTemplate {
     return this.#images.get(version) ?? (version > 1 ? this.imageOf(version - 1) : DEFAULT_IMAGE);
   }
 
-  /** @returns the number of the new version. */
-  addVersion(imageId: string): number {
+  /** Stands for all settings but the image. A version that `addVersion` has not made has settings of its own. */
+  userDataOf(version: number): string {
+    const source = this.#sources.get(version);
+    return source ? this.userDataOf(source) : btoa(`settings ${version}`);
+  }
+
+  /** Copies a version with another image. @returns the number of the new version. */
+  addVersion(imageId: string, source = this.latest): number {
     this.latest += 1;
+    this.#sources.set(this.latest, source);
     this.#images.set(this.latest, imageId);
     return this.latest;
   }

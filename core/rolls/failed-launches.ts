@@ -1,0 +1,59 @@
+import type { Finish } from "../engine/engine.ts";
+import { PortError } from "../engine/ports/index.ts";
+import { findGroup } from "./group.ts";
+import { proven } from "./new-instances.ts";
+import { findMachineFailure, revertImage, stateOf } from "./patching.ts";
+import { orError, type Roll, type RunOutcome, type RunResult } from "./roll.ts";
+
+/**
+ * Concludes an owner's roll whose new machines have failed, since the group's next repair would fail too. The failure is stored
+ * for the sweep, which reports it until the group launches something else. If Drover may take the image back, it does.
+ */
+export function concludeFailedLaunches(roll: Roll, result: Finish<RunOutcome>): Finish<RunOutcome> {
+  const { id: run, runbook, patch, known, stopped, askedAt, continuedAt = askedAt } = roll.record;
+  const isOwners = runbook === "Roll Group" && !patch && !roll.asked.dryRun;
+  if (!isOwners || !known || result.outcome === "done" || stopped?.isRequested) return result;
+  const [group, launches] = [findGroup(roll), roll.read("launches")];
+  if (!group || !launches) return result;
+  const { digest, machines, serving } = launches;
+  // Once a new machine serves, a failed join says little about the launch template.
+  const why = findMachineFailure(
+    roll,
+    machines,
+    proven(roll.record, group).length > 0 ? undefined : continuedAt,
+  );
+  if (!why) return result;
+  const failure = { group: group.name, run, why, at: roll.now, digest, serving };
+  // A failing setup script is reported already.
+  if (!roll.read("setupFailure")) roll.actions.push({ kind: "report-launches", failure });
+  const remedy =
+    rejectImage(roll) ?? "the group still launches such machines: correct its launch template";
+  return { ...result, why: `${result.why}; ${remedy}` };
+}
+
+/**
+ * Rejects the image as patching does, if nothing else has changed. An older version of the template is no way back: its
+ * installer may be unreadable, and its user data may name an abandoned volume.
+ * @returns the text for the outcome.
+ */
+function rejectImage(roll: Roll): string | undefined {
+  const state = stateOf(roll);
+  const image = state?.fleet.launched;
+  if (!state || !image) return undefined;
+  const replaced = state.fleet.machines.filter(({ id }) => roll.node(id));
+  const working = [...state.serving, ...replaced].find(
+    (each) => each.image !== image && state.isUsable(each.image),
+  );
+  // Somebody may have deleted that machine's version of the template.
+  const isOnlyImage =
+    working && orError(() => roll.readEach("differsOnlyInImage", [working.id])[0]);
+  if (!isOnlyImage || isOnlyImage instanceof PortError) return undefined;
+  roll.updateImagePatching({ image, previous: working.image, verdict: "rejected" });
+  return `image ${image} is rejected, and the group returns to ${working.image}`;
+}
+
+/** Runs once the verdict of `rejectImage` is stored, and before failing nodes are replaced. */
+export function revertRejectedImage(roll: Roll): RunResult | undefined {
+  const { patch } = roll.record;
+  return patch && !patch.limit ? revertImage(roll) : undefined;
+}
