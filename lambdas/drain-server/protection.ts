@@ -40,6 +40,7 @@ export function releaseServers({ servers, clock }: Ports): Promise<void> {
   return servers.protectedByDrover.update(async (stored) => {
     const now = clock.now();
     if (!stored?.ids.length || secondsBetween(stored.at, now) < MIN_SECONDS) return undefined;
+    if (stored.isReleased) return { ids: [], at: now };
     const { members = [], desiredCapacity = 0 } = (await servers.group()) ?? {};
     const present = members.filter(countsTowardsSize);
     // A surplus of protected servers means that a deployment has lowered their number.
@@ -50,7 +51,7 @@ export function releaseServers({ servers, clock }: Ports): Promise<void> {
       serving.filter((id) => stored.ids.includes(id)),
       false,
     );
-    return { ids: [], at: now };
+    return { ids: stored.ids, at: now, isReleased: true };
   });
 }
 

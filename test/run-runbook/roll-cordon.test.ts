@@ -90,7 +90,7 @@ it.each([
   ["are eligible if another node is being healed", true],
 ])("while the roll waits for a replacement, outdated nodes %s", async (_, isHealing) => {
   const { scenario, id, others, eligible } = await cordoned();
-  const replacement = scenario.run(id).nodes[0].successor.id;
+  const replacement = scenario.run(id).surge.added[0].id;
   if (isHealing) {
     await scenario.cluster.breakAgent(replacement, "consul");
     scenario.ask("Restart Agents", { nodes: [replacement] });
@@ -199,9 +199,9 @@ it.each([
   });
   const { scenario, id } = await rolling({}, { runPorts });
   const { nomad, aws } = scenario.cluster;
-  await scenario.until(() => scenario.run(id)?.nodes?.[0]?.successor?.state === "healthy", 1_200);
+  await scenario.until(() => scenario.run(id)?.surge?.added[0]?.state === "healthy", 1_200);
   const warned = scenario.instances[index];
-  const successor = scenario.node(scenario.run(id).nodes[0].successor.id);
+  const successor = scenario.node(scenario.run(id).surge.added[0].id);
   // It starts on that node, and may move to any other but the new one.
   const others = [...nomad.state.nodes.values()].filter(
     (each) => each.eligible && each !== scenario.node(warned),
@@ -320,7 +320,7 @@ it("a roll that is over when it next looks makes the nodes that stay eligible", 
 
 it("lifts the cordon of a node that was drained just before it, if Nomad's clock is ahead", async () => {
   const { scenario, id } = await rolling({}, { aws: { nomadAheadSeconds: 100 } });
-  await scenario.until(() => scenario.run(id)?.nodes?.[0]?.successor?.state === "healthy", 1_200);
+  await scenario.until(() => scenario.run(id)?.surge?.added[0]?.state === "healthy", 1_200);
   const last = scenario.instances.at(-1);
   scenario.cluster.aws.autoScaling.protectInstances(GROUP, [last]);
   const startedAt = scenario.cluster.nomad.state.now();

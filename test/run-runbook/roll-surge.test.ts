@@ -302,7 +302,7 @@ it.each([
 ])("keeps a change of the size by %i that somebody makes meanwhile", async (change, size) => {
   const world = await outdated({ group: { instances: 3 } });
   const id = world.roll({ settle: "10m" });
-  await world.until(() => world.run(id)?.nodes?.[0]?.successor?.state === "healthy");
+  await world.until(() => world.run(id)?.surge?.added[1]?.state === "healthy");
   world.autoScaling.setDesiredCapacity(GROUP, world.size() + change);
   expect(await world.ended(id)).toMatchObject({ outcome: "done" });
   expect(world.state()).toMatchObject({ ...whole(size), old: 0 });

@@ -161,7 +161,7 @@ describe("services", () => {
     world.cluster.nomad.registerJob({ id: "broken", count: 3, fault: "crash" });
     await world.clock.advance(3_600);
     expect(world.run(id)?.stopped?.failedInstance).toBeUndefined();
-    expect(world.said(id).join("\n")).toContain("is a surge instance");
+    expect(world.said(id).join("\n")).toContain("is new in the group");
   });
 });
 

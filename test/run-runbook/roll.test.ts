@@ -189,7 +189,7 @@ it.each([0, 30, 600])(
     const id = good.ask("Roll Group", { group: GROUP });
     await good.clock.advance(900);
     expect(left(good)).toHaveLength(1);
-    expect(good.said(id)).toContain(`${members(good).at(-1)?.instanceId} replaces ${good.first}`);
+    expect(good.said(id)).toContain(`${members(good).at(-1)?.instanceId} is new in the group`);
 
     const broken = await withNewImage(BROKEN, { ...options, ...THREE });
     expect(await broken.runToEnd("Roll Group", { group: GROUP })).toMatchObject({

@@ -105,8 +105,7 @@ it("stops a roll of the servers, which all stay", async () => {
   world.group.launchTemplate.latest += 1;
   expect((await roll(world, world.group.name)).why).toContain(WORDS);
   await world.clock.advance(900);
-  // Auto Scaling keeps launching replacements, so the group may have a further member.
-  expect([...world.group.members.keys()]).toEqual(expect.arrayContaining(old));
+  expect(world.members("InService")).toEqual(old);
   expect(old).toContain(world.leader);
   expect(world.alarmStates("setup-failing")).toEqual(["ALARM"]);
 });

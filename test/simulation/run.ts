@@ -12,9 +12,9 @@ npm run simulate -- --life FILE --days N   plays the life of the cluster in a fi
 --no-servers and --no-clients leave out each seed's story about them, and --no-shorten the search for the shortest story.
 Every tenth seed has a story about a pool that follows its jobs. Every twentieth has one about convergence, with all
 functions and lasting faults, every fortieth one about deployments during cordons and moves, as many one about a site, and
-every fourth one about a rotation. Every twentieth has one about a pool with a kept volume. Every fifth has one about a team's own
+every fourth one about a rotation. Every twentieth has one about a pool with a kept volume, and as many one about a roll. Every fifth has one about a team's own
 cluster, with host names and several node pools.
---attached, --capacity, --convergence, --deployments, --sites, --kept and --rotation play only such stories, for every seed.`;
+--attached, --capacity, --convergence, --deployments, --sites, --kept, --rolls and --rotation play only such stories, for every seed.`;
 
 // Set before anything reads them: the handlers' own logs and metrics are no part of a story.
 Object.assign(process.env, {
@@ -28,6 +28,7 @@ const { kindsOf, simulate, shorten, tellStory } = await import("./simulate.ts");
 const { simulateServers, SERVER_INVARIANTS } = await import("./servers.ts");
 const { simulateRotation, ROTATION_INVARIANTS } = await import("./rotations.ts");
 const { simulateKept, KEPT_INVARIANTS } = await import("./kept.ts");
+const { simulateRoll, ROLL_INVARIANTS } = await import("./rolls.ts");
 
 /** What a worker found: which invariants a seed breaks. */
 interface Found {
@@ -53,6 +54,7 @@ const OTHER_KINDS = [
   "sites",
   "rotation",
   "kept",
+  "rolls",
 ] as const;
 
 if (isMainThread) process.exit((await main()) ? 0 : 1);
@@ -76,6 +78,7 @@ async function main(): Promise<boolean> {
     sites: { ...on, default: false },
     rotation: { ...on, default: false },
     kept: { ...on, default: false },
+    rolls: { ...on, default: false },
     life: { type: "string" },
     days: number,
     story: { ...on, default: false },
@@ -114,6 +117,8 @@ async function main(): Promise<boolean> {
       await tellWhole(simulateRotation, first);
     else if (Object.values<string>(KEPT_INVARIANTS).includes(invariant))
       await tellWhole(simulateKept, first);
+    else if (Object.values<string>(ROLL_INVARIANTS).includes(invariant))
+      await tellWhole(simulateRoll, first);
     else if (values.shorten)
       tell(await shorten(first, invariant.replace(` (${kind})`, ""), kind), false);
     console.log(`The whole story: npm run simulate -- --seed ${first}${only ? ` --${only}` : ""}`);
@@ -142,7 +147,7 @@ async function live(
 }
 
 function kindsToPlay(seed: number, which: Pick<Seeds, "clients" | "only">): readonly StoryKind[] {
-  if (!which.clients || which.only === "rotation" || which.only === "kept") return [];
+  if (!which.clients || ["rotation", "kept", "rolls"].includes(which.only)) return [];
   return which.only ? [which.only] : kindsOf(seed);
 }
 
@@ -160,10 +165,12 @@ function shortStories(
 ): ShortStory[] {
   const hasRotation = only ? only === "rotation" : seed % 4 === 0;
   const hasKept = only ? only === "kept" : seed % 20 === 3;
+  const hasRoll = only ? only === "rolls" : seed % 20 === 7;
   return [
     ...(servers ? [simulateServers] : []),
     ...(hasRotation ? [simulateRotation] : []),
     ...(hasKept ? [simulateKept] : []),
+    ...(hasRoll ? [simulateRoll] : []),
   ];
 }
 

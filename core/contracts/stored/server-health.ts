@@ -10,7 +10,12 @@ export const SERVER_HEALTH_ITEM = { pk: "control", sk: "servers" } as const;
 export const SERVER_PROTECTION_ITEM = { pk: "control", sk: "server-protection" } as const;
 
 /** The servers that Drover protects from scale-in, since it has taken a replacement back. Stored before they are protected. */
-export const ServerProtection = z.object({ ids: z.array(InstanceId).readonly(), at: Instant });
+export const ServerProtection = z.object({
+  ids: z.array(InstanceId).readonly(),
+  at: Instant,
+  /** The ids stay listed for a while, since a pass may have read the group before the release. */
+  isReleased: z.boolean().optional(),
+});
 export type ServerProtection = z.output<typeof ServerProtection>;
 
 const AgentHealth = z.object({

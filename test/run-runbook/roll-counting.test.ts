@@ -1,0 +1,78 @@
+import { expect, it } from "vitest";
+import { withoutPairing } from "../../core/contracts/stored/run-item.ts";
+import { newInstancesOf } from "../../core/rolls/new-instances.ts";
+import { withEffects } from "../../core/rolls/outcome.ts";
+
+const [THEN, NOW] = [new Date(0), new Date(60_000)];
+const member = (instanceId, more = {}) => ({
+  instanceId,
+  lifecycleState: "InService",
+  healthy: true,
+  ...more,
+});
+const awaited = (id, since = NOW) => ({ id, state: "awaited", since });
+const healthy = (id) => ({ id, state: "healthy", since: THEN });
+
+it.each([
+  ["a new member and a missing one", 3, [member("a")], [], [awaited("a"), awaited()]],
+  [
+    "a repeated launch from its first attempt",
+    2,
+    [member("b")],
+    [awaited("a", THEN)],
+    [awaited("b", THEN)],
+  ],
+  [
+    "the loss of a healthy instance from now",
+    2,
+    [member("a", { healthy: false })],
+    [healthy("a")],
+    [awaited()],
+  ],
+  ["nothing once the group has shrunk", 1, [], [awaited(undefined, THEN)], []],
+  [
+    "instances by their weights",
+    9,
+    [member("a", { weight: 4 })],
+    [healthy("a")],
+    [healthy("a"), awaited()],
+  ],
+])("a roll counts %s", (_, desiredCapacity, others, before, after) => {
+  const group = { desiredCapacity, members: [member("old"), ...others] };
+  expect(newInstancesOf(group, ["old"], before, NOW)).toEqual(after);
+});
+
+it("a roll of 0.8.0 keeps its proven and its awaited instances", () => {
+  const ended = { state: "not-needed", since: THEN };
+  const nodes = [healthy("b"), awaited("c", THEN), ended, undefined].map((successor) => ({
+    successor,
+  }));
+  expect(
+    withoutPairing({ nodes, surge: { count: 1, size: 4, added: [ended, healthy("a")] } }),
+  ).toEqual({
+    nodes: [{ successor: ended }, { successor: ended }, { successor: ended }, {}],
+    surge: { count: 1, size: 4, added: [healthy("a"), healthy("b"), awaited("c", THEN)] },
+  });
+});
+
+const restarted = (job, gapSeconds) => ({ restarts: [{ job, group: "g", gapSeconds }] });
+
+it.each([
+  [
+    "i-1 restarted: db (group g)",
+    { nodes: [restarted("db"), restarted("b")] },
+    "; restarted: b (group g)",
+  ],
+  [
+    "stopped",
+    { nodes: [restarted("db", 9)], surge: { surplus: [restarted("db", 7)] } },
+    "; restarted: db (group g, 2 times, down for 9 and 7 s)",
+  ],
+  [
+    "done",
+    { nodes: [{ harm: "lost: a" }, { harm: "lost: a, b; killed: c" }] },
+    "; lost: a, b; killed: c",
+  ],
+])("the outcome `%s` names no job twice", (why, record, effects) => {
+  expect(withEffects(why, record)).toBe(why + effects);
+});

@@ -1,0 +1,99 @@
+// An owner's roll has stopped because its new machines fail. The group's next repair would fail too.
+import { expect, it } from "vitest";
+import { deployVersions, FIRST_VERSIONS } from "../../local/servers/deployment.ts";
+import { SHIPPED, WholeCluster } from "../helpers/whole-cluster.ts";
+
+const BAD_IMAGE = "ami-00000000000000bad";
+
+/** Deploys an image whose tasks can't start, and rolls the pool. @param change makes a further change first. */
+async function rolled(change = (_world: WholeCluster) => {}, file = SHIPPED.init()) {
+  const world = await WholeCluster.deployed(file);
+  const { launchTemplate: template, name } = world.pool();
+  const working = template.imageOf();
+  world.aws.ec2.images.set(BAD_IMAGE, { createdAt: world.clock.now() });
+  world.setImage("default", { failure: { kind: "tasks-fail", how: "driver" } });
+  deployVersions(world.pool(), FIRST_VERSIONS);
+  change(world);
+  template.pinned = template.addVersion(BAD_IMAGE, template.used);
+  const deployed = template.used;
+  world.ask("Roll Group", { id: "ROLL-1", group: name, settle: "1m" });
+  await world.clock.until(() => world.runs.length > 0, 3_600);
+  await world.clock.advance(600);
+  expect(world.runs[0].outcome).toBe("stopped");
+  return { world, template, working, deployed };
+}
+
+function changeSettings(world: WholeCluster) {
+  world.pool().launchTemplate.pinned = ++world.pool().launchTemplate.latest;
+}
+
+it("if only the image differs, the group returns to its working image in a new version", async () => {
+  const { world, template, working, deployed } = await rolled();
+  expect([template.imageOf(), template.used]).toEqual([working, deployed + 1]);
+  expect(world.runs[0].why).toContain(`image ${BAD_IMAGE} is rejected`);
+  expect(world.alarmStates("launches-failing")).toEqual([]);
+
+  // A deployment sets the image again.
+  template.pinned = template.addVersion(BAD_IMAGE);
+  await world.clock.advance(960);
+  expect(template.imageOf()).toBe(working);
+});
+
+it("the continued roll gives a deployed image another trial", async () => {
+  const { world, template } = await rolled();
+  world.setImage("default");
+  template.pinned = template.addVersion(BAD_IMAGE);
+  world.ask("Continue Run", { run: "ROLL-1" });
+  await world.clock.advance(1_200);
+  expect(world.serving().map((id) => world.aws.ec2.get(id).imageId)).toEqual([BAD_IMAGE]);
+});
+
+it.each([
+  ["the group launches something else", changeSettings],
+  [
+    "a machine joins",
+    (world) => {
+      world.setImage("default");
+      world.aws.autoScaling.setDesiredCapacity(world.pool().name, 2);
+    },
+  ],
+])(
+  "after another change the template stays, and the owner is paged until %s",
+  async (_, repair) => {
+    const { world, template, deployed } = await rolled(changeSettings);
+    expect(template.used).toBe(deployed);
+    expect(world.alarmStates("launches-failing")).toEqual(["ALARM"]);
+    expect(JSON.stringify(world.mails)).toContain("shop-default still launches such machines");
+
+    repair(world);
+    await world.clock.advance(600);
+    expect(world.alarmStates("launches-failing")).toEqual(["ALARM", "OK"]);
+  },
+);
+
+it("an image that the owner has pinned stays", async () => {
+  const file = SHIPPED.init().replace("maxSize: 3", `$&\n      imageId: ${BAD_IMAGE}`);
+  const { world, template, deployed } = await rolled(undefined, file);
+  expect(template.used).toBe(deployed);
+  expect(world.alarmStates("launches-failing")).toEqual(["ALARM"]);
+});
+
+it("a lack of capacity in EC2 blames nothing", async () => {
+  const { world, template, deployed } = await rolled((each) =>
+    each.aws.autoScaling.setLacksCapacity(each.pool().name),
+  );
+  expect(template.used).toBe(deployed);
+  expect(world.alarmStates("launches-failing")).toEqual([]);
+});
+
+it("nor does a machine of a version that the owner has already corrected", async () => {
+  const { world, template } = await rolled((each) => {
+    each.setImage("default", { failure: { kind: "no-consul" } });
+    each.clock.in(60, () => {
+      each.aws.autoScaling.setLacksCapacity(each.pool().name);
+      each.pool().launchTemplate.pinned = ++each.pool().launchTemplate.latest;
+    });
+  });
+  expect(template.imageOf()).toBe(BAD_IMAGE);
+  expect(world.alarmStates("launches-failing")).toEqual([]);
+});

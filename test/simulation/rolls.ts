@@ -1,0 +1,136 @@
+import fc from "fast-check";
+import type { RunDetail } from "../../core/contracts/events/outcomes.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
+import { deployVersions, FIRST_VERSIONS } from "../../local/servers/deployment.ts";
+import { SHIPPED, WholeCluster } from "../helpers/whole-cluster.ts";
+
+// Random stories about a roll, during which the pool grows and new machines fail. The invariants read only the models.
+
+export const ROLL_INVARIANTS = {
+  complete: "a roll that ends done leaves none of its launches missing",
+  fallback: "no fallback ends while a new member is unhealthy",
+  victim:
+    "after Drover has taken a launch back, Auto Scaling ends no instance that served before that launch",
+  ends: "every roll begins and ends",
+} as const;
+
+/** The sweep finds a full disk, and healing reads the node, within this time. */
+const NOTICE_SECONDS = 180;
+const STEP_SECONDS = 5;
+const RUN = "ROLL-1";
+
+const grows =
+  (job) =>
+  ({ world: { nomad } }) =>
+    nomad.registerJob({ ...job, id: `job-${nomad.state.jobs.size}`, memoryMb: 40_000 });
+
+const fillsDisk =
+  (index: number) =>
+  ({ world, old, unhealthySince }) => {
+    const id = world
+      .serving()
+      .filter((each) => !old.includes(each))
+      .at(index);
+    if (!id) return;
+    world.nomad.setDiskUsed(world.nodeId(id), 100);
+    unhealthySince.set(id, world.clock.now());
+  };
+
+const GROWTH = {
+  "a batch job needs a node": grows({ type: "batch", runsSeconds: 1_800 }),
+  "a service needs a node": grows({ check: true }),
+};
+
+const FAULTS = {
+  "the first new node's disk fills": fillsDisk(0),
+  "the latest new node's disk fills": fillsDisk(-1),
+  "new machines lack Consul": ({ world }) => {
+    world.setImage("default", { failure: { kind: "no-consul" } });
+    world.servers.broken = ["consul"];
+  },
+  "new clients boot slowly": ({ world }) => world.setImage("default", { bootSeconds: 240 }),
+  "EC2 has no capacity for a while": ({ world: { aws, clock }, group }) => {
+    aws.autoScaling.setLacksCapacity(group.name);
+    clock.in(1_200, () => aws.autoScaling.setLacksCapacity(group.name, false));
+  },
+  "the owner stops the roll": ({ world }) => world.ask("Stop Run", { run: RUN }),
+};
+
+function scenesOf(table: object, minLength: number) {
+  const at = fc.oneof(fc.nat({ max: 90 }), fc.nat({ max: 600 }));
+  const scene = fc.record({ at, name: fc.constantFrom(...Object.keys(table)) });
+  return fc.array(scene, { minLength, maxLength: 2 });
+}
+
+const STORY = fc.record({
+  of: fc.constantFrom("clients", "clients", "servers"),
+  size: fc.integer({ min: 1, max: 3 }),
+  scenes: fc.tuple(scenesOf(GROWTH, 0), scenesOf(FAULTS, 1)).map((both) => both.flat()),
+});
+
+export function simulateRoll(seed: number) {
+  return playRoll(fc.sample(STORY, { seed, numRuns: 1, unbiased: true })[0]);
+}
+
+/** @param prepare changes the cluster before the story begins. */
+export async function playRoll(story, prepare?): Promise<{ broken: string[]; lines: string[] }> {
+  const { of, size, scenes } = story;
+  const file = SHIPPED.init()
+    .replace("maxSize: 3", `maxSize: ${size + 3}`)
+    .replace("minSize: 1", `minSize: ${size}`);
+  const world = await WholeCluster.deployed(file);
+  const { clock } = world;
+  world.nomad.registerJob({ id: "wiki", check: true, memoryMb: 30_000, count: size });
+  await clock.advance(60);
+  const group = of === "servers" ? world.group : world.pool();
+  const stage = {
+    world,
+    group,
+    old: [...world.serving(), ...world.members()],
+    unhealthySince: new Map(),
+  };
+  prepare?.(stage);
+  for (const { at, name } of scenes) clock.in(at, () => (GROWTH[name] ?? FAULTS[name])(stage));
+  deployVersions(group, FIRST_VERSIONS);
+  group.launchTemplate.pinned = group.launchTemplate.latest;
+  world.ask("Roll Group", { id: RUN, group: group.name, settle: "6m" });
+
+  const broken = await watch(stage);
+  const end = JSON.stringify({ story, runs: world.runs });
+  return { broken, lines: [...world.history(), end, ...broken.map((each) => `BROKEN: ${each}`)] };
+}
+
+/** Lets time pass until a quarter of an hour after the roll. @returns the broken invariants. */
+async function watch({ world, group, old, unhealthySince }): Promise<string[]> {
+  const { clock } = world;
+  const broken = new Set<string>();
+  const inService = () =>
+    [...group.members.values()].filter(({ lifecycleState }) => lifecycleState === "InService");
+  const countOld = () => inService().filter(({ instanceId }) => old.includes(instanceId)).length;
+  const age = (at = clock.now()) => secondsBetween(at, clock.now());
+  const [beganAt, size] = [clock.now(), countOld()];
+  let [oldBefore, isRefilled] = [size, true];
+  let end: RunDetail | undefined;
+  while (age(end?.at) < 900 && age(beganAt) < 3 * 3_600) {
+    await clock.advance(STEP_SECONDS);
+    const hasEndedOld = countOld() < oldBefore;
+    const hasUnhealthy = inService().some(
+      ({ instanceId }) => age(unhealthySince.get(instanceId)) > NOTICE_SECONDS,
+    );
+    if (!end && hasEndedOld && oldBefore === size && hasUnhealthy)
+      broken.add(ROLL_INVARIANTS.fallback);
+    oldBefore = countOld();
+    isRefilled = (isRefilled && !hasEndedOld) || inService().length >= group.desiredCapacity;
+    if (!end) {
+      end = world.runs.find(({ run }) => run === RUN);
+      if (end?.outcome === "done" && !isRefilled) broken.add(ROLL_INVARIANTS.complete);
+    }
+    // Only Drover makes the group too large in these stories.
+    const members = [...group.members.values()];
+    const isVictim = ({ scaledInAt, inServiceAt }) =>
+      members.some(({ launchedAt }) => inServiceAt < launchedAt && launchedAt < scaledInAt);
+    if (members.some(isVictim)) broken.add(ROLL_INVARIANTS.victim);
+  }
+  if (!end || end.outcome === "refused") broken.add(ROLL_INVARIANTS.ends);
+  return [...broken];
+}
