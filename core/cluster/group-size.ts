@@ -1,3 +1,4 @@
+import { ZONE_REBALANCING } from "../contracts/config/zone-rebalancing.ts";
 import type { GroupName, InstanceId } from "../contracts/ids.ts";
 import { isInService, isLaunching } from "../contracts/lifecycle.ts";
 import type { Protection } from "../contracts/stored/capacity.ts";
@@ -84,6 +85,14 @@ export function inFullestZones<Member extends GroupMember>(members: readonly Mem
   const zones = [...Map.groupBy(members, ({ zone }) => zone).values()];
   const fullest = Math.max(...zones.map(({ length }) => length));
   return zones.filter(({ length }) => length === fullest).flat();
+}
+
+/** The members whose removal makes Auto Scaling terminate no other instance. */
+export function removableOf(
+  { suspendedProcesses }: ScalingGroup,
+  members: readonly GroupMember[],
+): readonly GroupMember[] {
+  return suspendedProcesses.includes(ZONE_REBALANCING) ? members : inFullestZones(members);
 }
 
 export function instanceIdsOf(members: readonly GroupMember[]): InstanceId[] {

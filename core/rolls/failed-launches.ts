@@ -10,11 +10,19 @@ import { orError, type Roll, type RunOutcome, type RunResult } from "./roll.ts";
  * for the sweep, which reports it until the group launches something else. If Drover may take the image back, it does.
  */
 export function concludeFailedLaunches(roll: Roll, result: Finish<RunOutcome>): Finish<RunOutcome> {
-  const { id: run, runbook, patch, known, stopped, askedAt, continuedAt = askedAt } = roll.record;
+  const { runbook, patch, known, stopped } = roll.record;
   const isOwners = runbook === "Roll Group" && !patch && !roll.asked.dryRun;
-  if (!isOwners || !known || result.outcome === "done" || stopped?.isRequested) return result;
+  if (!isOwners || !known || result.outcome === "done") return result;
+  // An operator has to be able to stop a run during an outage.
+  const remedy = stopped?.isRequested ? orError(() => reportFailure(roll)) : reportFailure(roll);
+  return typeof remedy === "string" ? { ...result, why: `${result.why}; ${remedy}` } : result;
+}
+
+/** @returns the text for the outcome; undefined unless a machine of the current launch template has failed. */
+function reportFailure(roll: Roll): string | undefined {
+  const { id: run, askedAt, continuedAt = askedAt } = roll.record;
   const [group, launches] = [findGroup(roll), roll.read("launches")];
-  if (!group || !launches) return result;
+  if (!group || !launches) return undefined;
   const { digest, machines, serving } = launches;
   // Once a new machine serves, a failed join says little about the launch template.
   const why = findMachineFailure(
@@ -22,13 +30,13 @@ export function concludeFailedLaunches(roll: Roll, result: Finish<RunOutcome>): 
     machines,
     proven(roll.record, group).length > 0 ? undefined : continuedAt,
   );
-  if (!why) return result;
+  if (!why) return undefined;
   const failure = { group: group.name, run, why, at: roll.now, digest, serving };
   // A failing setup script is reported already.
   if (!roll.read("setupFailure")) roll.actions.push({ kind: "report-launches", failure });
-  const remedy =
-    rejectImage(roll) ?? "the group still launches such machines: correct its launch template";
-  return { ...result, why: `${result.why}; ${remedy}` };
+  return (
+    rejectImage(roll) ?? "the group still launches failing machines: correct its launch template"
+  );
 }
 
 /**

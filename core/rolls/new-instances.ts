@@ -42,6 +42,17 @@ export function awaitedOf(record: RunRecord): Replacement[] {
   return replacementsOf(record).filter(({ state }) => state === "awaited");
 }
 
+/** Auto Scaling shows a roll's launch within this time. */
+const LAUNCH_SECONDS = 30;
+
+/** The awaited instances that delay the roll. Later arrivals don't, since a growing group may always have one that is joining. */
+export function delayingOf({ record, surge: { added, launchedAt } }: Roll): Replacement[] {
+  if (!launchedAt || !added.some(({ state }) => state === "healthy")) return awaitedOf(record);
+  return awaitedOf(record).filter(
+    ({ id, since }) => !id || secondsBetween(launchedAt, since) <= LAUNCH_SECONDS,
+  );
+}
+
 /**
  * The replacements that are healthy and up to date. One can be outdated if it came from a warm pool, or the launch template has
  * changed again.
@@ -82,5 +93,5 @@ export function resetJoinTimeouts(roll: Roll): void {
   const added = roll.surge.added.map((each) =>
     each.state === "awaited" ? { ...each, since: roll.now } : each,
   );
-  if (added.length > 0) roll.updateSurge({ added });
+  if (added.length > 0) roll.updateSurge({ added, launchedAt: roll.now });
 }

@@ -9,7 +9,7 @@ import { idsOf, isPreparing } from "./follow.ts";
 import { forecastOf } from "./forecast.ts";
 import { findGroup, outdatedIn } from "./group.ts";
 import { describeModeHold, runAhead, systemJobsOf } from "./guards.ts";
-import { awaitedOf } from "./new-instances.ts";
+import { delayingOf } from "./new-instances.ts";
 import { awaitJoins } from "./replacements.ts";
 import { orError, type Roll, type RunResult } from "./roll.ts";
 import { raiseSize, toDecrement } from "./surge.ts";
@@ -62,7 +62,7 @@ export function beginNamedNodes(roll: Roll): RunResult | undefined {
       awaitNewNodes(roll);
     if (wait) return wait;
     const current = group.members.some(({ instanceId }) => !group.outdated.has(instanceId));
-    if (current && awaitedOf(roll.record).length === 0) planCordon(roll, outdatedIn(group));
+    if (current && delayingOf(roll).length === 0) planCordon(roll, outdatedIn(group));
   }
   const open = idsOf(roll.nodes.filter(({ isOver }) => !isOver));
   return beginNodes(roll, open, toDecrement(roll, open, 0));
@@ -70,7 +70,7 @@ export function beginNamedNodes(roll: Roll): RunResult | undefined {
 
 /** Waits for the new instances until the join timeout. After that, the named nodes are drained without them. */
 export function awaitNewNodes(roll: Roll): RunResult | undefined {
-  const isInTime = awaitedOf(roll.record).some(
+  const isInTime = delayingOf(roll).some(
     ({ since }) => secondsBetween(since, roll.now) < roll.policies.join.timeoutSeconds,
   );
   return isInTime ? awaitJoins(roll) : undefined;

@@ -21,9 +21,10 @@ const KEPT_HEALTHY = { oldest: 10, newest: 40 };
 /** Notes which old instances have ended, and tracks each new instance until it is healthy. */
 export function trackReplacements(roll: Roll): undefined {
   const { record, now } = roll;
-  const { known } = record;
   const group = findGroup(roll);
-  if (!group || !known) return;
+  // A continued roll still answers for the instances that the group lacks.
+  if (!group || !(record.known || record.continued)) return;
+  const { known = instanceIdsOf(group.members.filter(isInService)) } = record;
   const alive = new Set<string>(
     instanceIdsOf(group.members.filter((each) => each.healthy && !isTerminating(each))),
   );
@@ -31,7 +32,8 @@ export function trackReplacements(roll: Roll): undefined {
   const nodes = roll.nodes.map((node) =>
     node.successor || alive.has(node.nodeId) ? node : { ...node, successor },
   );
-  roll.update({ nodes });
+  if (nodes.some((node) => node.successor === successor)) roll.updateSurge({ launchedAt: now });
+  roll.update({ nodes, known });
   // While the host of a kept volume runs, its drain answers for the standby.
   if (roll.policies.disruption.keptMounts && nodes.some(({ nodeId }) => alive.has(nodeId))) return;
 
@@ -66,15 +68,16 @@ export function stopIfUnhealthy(roll: Roll): RunResult | undefined {
   return troubles.some(({ hasFailed }) => hasFailed) ? awaitJoins(roll) : undefined;
 }
 
-/** @returns undefined when all replacements are healthy. */
-export function awaitJoins(roll: Roll): Again | undefined {
-  const trouble = troublesOf(roll, groupOf(roll)).find(Boolean);
+/** @returns undefined when these new instances are healthy. */
+export function awaitJoins(roll: Roll, added = roll.surge.added): Again | undefined {
+  const trouble = troublesOf(roll, groupOf(roll), added).find(Boolean);
   const why = "the new instances have to become healthy";
   return trouble && waitFor(CODES.replacements, POLL_SECONDS, why, trouble.why);
 }
 
 /** Why a replacement is not healthy. */
 interface Trouble {
+  /** The instance to blame. A launching instance is left out: EC2 may only just have granted it, and its join has a verdict. */
   readonly id?: InstanceId | undefined;
   readonly since: Date;
   readonly why: string;
@@ -110,8 +113,7 @@ function troublesOf(
       return { id, since, why };
     }
     const more = `see drover history ${id}`;
-    if (!isInService(member))
-      return { id, since, why: `${id} is ${member.lifecycleState}: ${more}` };
+    if (!isInService(member)) return { since, why: `${id} is ${member.lifecycleState}: ${more}` };
     if (health.get(id) !== "well")
       return {
         id,

@@ -1,4 +1,4 @@
-import { inFullestZones, instanceIdsOf } from "../cluster/group-size.ts";
+import { inFullestZones, instanceIdsOf, removableOf } from "../cluster/group-size.ts";
 import type { GroupMember } from "../cluster/ports/aws.ts";
 import type { InstanceId } from "../contracts/ids.ts";
 import { isInService } from "../contracts/lifecycle.ts";
@@ -27,8 +27,8 @@ import { lacksCapacity, surplusOf } from "./window.ts";
 export const RESTORE: readonly RollStep[] = [
   followSurplus,
   keepCordon,
-  revertRejectedImage,
   trackProgress,
+  revertRejectedImage,
   cancelUnlaunchedSurge,
   awaitMode,
   awaitDrains,
@@ -135,7 +135,7 @@ function awaitDrains(roll: Roll): RunResult | undefined {
 
 /**
  * Requests the drain and termination of one node, with a decrement while a surge is left. Nodes on which services fail go
- * first, then the newest.
+ * first, then the newest of the fullest zones.
  */
 function removeSurplus(roll: Roll): RunResult | undefined {
   const { now, record } = roll;
@@ -150,7 +150,7 @@ function removeSurplus(roll: Roll): RunResult | undefined {
       (id) => !surplus.some(({ nodeId }) => nodeId === id),
     );
   const decrement = count > 0 && group.desiredCapacity > group.minSize;
-  const removable = decrement ? untried(inFullestZones(serving)) : [];
+  const removable = decrement ? untried(removableOf(group, serving)) : [];
   const replacements = replacementsOf(record)
     .toSorted((a, b) => b.since.getTime() - a.since.getTime())
     .flatMap(({ id }) => id ?? []);
@@ -159,7 +159,9 @@ function removeSurplus(roll: Roll): RunResult | undefined {
     (id) => ![...replacements, ...(record.known ?? [id])].includes(id),
   );
   const newestFirst = [...later, ...replacements];
-  const candidates = [stopped?.failedInstance ?? [], newestFirst]
+  const fullest = instanceIdsOf(inFullestZones(serving));
+  const balancing = newestFirst.filter((id) => fullest.includes(id));
+  const candidates = [stopped?.failedInstance ?? [], balancing, newestFirst]
     .flat()
     .filter((id) => removable.includes(id));
   const nodeId =

@@ -32,6 +32,7 @@ export function trackSurge(roll: Roll): undefined {
   roll.updateSurge({
     size,
     count: Math.max(0, count + raised + Math.min(0, size - surge.size)),
+    ...(raised > 0 && { launchedAt: roll.now }),
     ...(surge.count + raised > 0 && size > surge.size + raised && { hasGrown: true }),
     raiseTo: undefined,
   });

@@ -12,7 +12,7 @@ import { awaitNodes, repeatRequests } from "./follow.ts";
 import { forecastOf } from "./forecast.ts";
 import { findGroup, groupOf, outdatedIn } from "./group.ts";
 import { awaitSystemUpdates, endOf, refuseVersions, stopIfFailing, stopIfLate } from "./guards.ts";
-import { awaitedOf, proven } from "./new-instances.ts";
+import { awaitedOf, delayingOf, proven } from "./new-instances.ts";
 import { byReason, describe, withFewRestarts } from "./outcome.ts";
 import { awaitJoins } from "./replacements.ts";
 import { orError, type Roll, type RunResult } from "./roll.ts";
@@ -188,7 +188,11 @@ export function describeSkipped(roll: Roll): string {
 
 /** Waits for the nodes and their replacements, and judges the new nodes for the last time. */
 export function concludeRoll(roll: Roll): RunResult {
-  const wait = awaitJoins(roll) ?? awaitNodes(roll) ?? stopIfFailing(roll) ?? awaitTrial(roll);
+  const wait =
+    awaitJoins(roll, delayingOf(roll)) ??
+    awaitNodes(roll) ??
+    stopIfFailing(roll) ??
+    awaitTrial(roll);
   if (wait) return wait;
   const count = `${roll.nodes.filter(isReplaced).length} instances were replaced`;
   const unread = roll.record.tasksUnread ? "; the tasks on the new nodes could not be read" : "";

@@ -1,7 +1,7 @@
 import { nodesOf } from "../contracts/config/groups.ts";
 import { isReplaced, type RunNode } from "../contracts/stored/run-item.ts";
 import { secondsBetween } from "../contracts/util/time.ts";
-import { awaitedOf, hasSettled } from "./new-instances.ts";
+import { delayingOf, hasSettled } from "./new-instances.ts";
 import type { Roll } from "./roll.ts";
 import type { GroupToRoll } from "./view.ts";
 
@@ -33,7 +33,7 @@ export function windowOf(
   const open = inProgress(roll);
   const surge = Math.min(width, [...left, ...open].filter((each) => !isKept(each, roll)).length);
   const raised = roll.surge.count;
-  const capacity = (raised > 0 ? Math.max(raised, surge) : width) - awaitedOf(roll.record).length;
+  const capacity = (raised > 0 ? Math.max(raised, surge) : width) - delayingOf(roll).length;
   return { free: Math.min(left.length, Math.min(width, capacity) - open.length), surge };
 }
 

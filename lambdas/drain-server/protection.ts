@@ -27,7 +27,12 @@ export async function protectServers(
       ids: [...new Set([...(stored?.ids ?? []), ...unprotected])],
       at: pass.now,
     }));
-    await servers.protect(unprotected, true);
+    // A listed server may have been released since the group was read.
+    const listed = await servers.protectedByDrover.read();
+    await servers.protect(
+      instanceIdsOf(serving).filter((id) => listed.includes(id)),
+      true,
+    );
     return "done";
   });
 }

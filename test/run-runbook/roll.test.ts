@@ -213,6 +213,19 @@ it("waits for the replacement of a healthy instance that something else terminat
   expect(scenario.run(id).nodes).toHaveLength(1);
 });
 
+it("a continued roll still waits for the instance that its group lacks", async () => {
+  const scenario = await withNewImage({});
+  const id = scenario.ask("Roll Group", { group: GROUP, settle: "1m" });
+  await scenario.until(() => scenario.run(id)?.waiting?.code === CODES.settling, 1_200);
+  scenario.cluster.aws.autoScaling.setLacksCapacity(GROUP);
+  expect(await scenario.ended(id)).toMatchObject({ outcome: "stopped" });
+  await scenario.runToEnd("Continue Run", { run: id });
+  expect(await scenario.ended(id)).toMatchObject({
+    outcome: "stopped",
+    why: expect.stringContaining("has not launched"),
+  });
+});
+
 describe("is not held up", () => {
   async function settling(options?: RunbookOptions) {
     const scenario = await withNewImage({}, options);
@@ -226,6 +239,16 @@ describe("is not held up", () => {
     for (let size = 3; size < 11; size++) {
       autoScaling.setDesiredCapacity(GROUP, size);
       await scenario.clock.advance(300);
+    }
+    expect(scenario.run(id)?.finished?.outcome).toBe("done");
+  });
+
+  it("by a group that always has an instance that is joining", async () => {
+    const scenario = await withNewImage({ bootSeconds: 150 });
+    const id = scenario.ask("Roll Group", { group: GROUP, settle: "1m" });
+    for (let size = 3; size < 15; size++) {
+      await scenario.clock.advance(100);
+      scenario.cluster.aws.autoScaling.setDesiredCapacity(GROUP, size);
     }
     expect(scenario.run(id)?.finished?.outcome).toBe("done");
   });

@@ -17,9 +17,9 @@ async function rolled(change = (_world: WholeCluster) => {}, file = SHIPPED.init
   template.pinned = template.addVersion(BAD_IMAGE, template.used);
   const deployed = template.used;
   world.ask("Roll Group", { id: "ROLL-1", group: name, settle: "1m" });
-  await world.clock.until(() => world.runs.length > 0, 3_600);
+  await world.clock.until(() => world.runs.some(({ run }) => run === "ROLL-1"), 3_600);
   await world.clock.advance(600);
-  expect(world.runs[0].outcome).toBe("stopped");
+  expect(world.runs.at(-1).outcome).toBe("stopped");
   return { world, template, working, deployed };
 }
 
@@ -96,4 +96,39 @@ it("nor does a machine of a version that the owner has already corrected", async
   });
   expect(template.imageOf()).toBe(BAD_IMAGE);
   expect(world.alarmStates("launches-failing")).toEqual([]);
+});
+
+it("nor does a machine that EC2 grants just before the roll gives up", async () => {
+  const { world, template } = await rolled((each) => {
+    const { aws, clock, config } = each;
+    each.setImage("default", { bootSeconds: 120 });
+    aws.autoScaling.setLacksCapacity(each.pool().name);
+    clock.in(config.groups[0].join.timeoutSeconds, () =>
+      aws.autoScaling.setLacksCapacity(each.pool().name, false),
+    );
+  });
+  expect(world.runs[0].why).toContain("is Pending");
+  expect(template.imageOf()).toBe(BAD_IMAGE);
+});
+
+it("the image is also taken back if the owner stops the roll after a failed join", async () => {
+  const { template, working } = await rolled((each) => {
+    each.setImage("default", { failure: { kind: "no-consul" } });
+    each.clock.in(each.config.groups[0].join.timeoutSeconds + 45, () =>
+      each.ask("Stop Run", { run: "ROLL-1" }),
+    );
+  });
+  expect(template.imageOf()).toBe(working);
+});
+
+it("the failed node also leaves a pool with uneven zones", async () => {
+  const { world } = await rolled(
+    (each) => {
+      for (const member of each.pool().members.values())
+        Object.assign(member, { zone: each.pool().zones[0] });
+    },
+    SHIPPED.init().replace("minSize: 1", "minSize: 2"),
+  );
+  expect(world.runs[0].why).not.toContain("stays raised");
+  expect(world.pool().members.size).toBe(2);
 });

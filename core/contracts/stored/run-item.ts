@@ -195,6 +195,8 @@ export const RunItem = WorkItem.extend({
       maximum: z
         .object({ from: z.number(), to: z.number(), deployed: z.number().optional() })
         .optional(),
+      /** When the roll last gave Auto Scaling a reason to launch: by a higher size, or by a termination. */
+      launchedAt: Instant.optional(),
       /** Somebody else has raised the desired capacity too. */
       hasGrown: z.boolean().optional(),
       /** The group's new and missing instances, whoever has asked for them. A roll without a surge has them too. */
