@@ -3,7 +3,7 @@ import { isServersGroup } from "../contracts/config/cluster.ts";
 import { patchedGroups } from "../contracts/config/patching.ts";
 import { groupOfRun } from "../contracts/stored/run-item.ts";
 import { PERSIST_BEFORE_ACTING } from "../contracts/stored/table.ts";
-import { secondsBetween } from "../contracts/util/time.ts";
+import { addSeconds, secondsBetween } from "../contracts/util/time.ts";
 import { again, finish } from "../engine/engine.ts";
 import { statusOf } from "../nodes/status.ts";
 import { describeModeHold, stopIfLate } from "./guards.ts";
@@ -135,7 +135,7 @@ function judgeImage(roll: Roll, { fleet }: PatchState): string | undefined {
 
 /**
  * How one of these machines has made the roll stop, or has failed to join.
- * @param trialAt failed joins count from this time on. @default they don't count
+ * @param trialAt failed joins count from this time on. @default only those that a stopped roll has waited for
  */
 export function findMachineFailure(
   roll: Roll,
@@ -143,7 +143,10 @@ export function findMachineFailure(
   trialAt?: Date,
 ): string | undefined {
   const { stopped } = roll.record;
-  const tried = machines.filter(({ launchedAt }) => trialAt && launchedAt >= trialAt);
+  // A pass sees a launch up to one poll late.
+  const from =
+    trialAt ?? (stopped?.awaitedSince && addSeconds(stopped.awaitedSince, -POLL_SECONDS));
+  const tried = machines.filter(({ launchedAt }) => from && launchedAt >= from);
   const hasStopped = machines.some(
     ({ id }) => id === stopped?.failedInstance && !hasOtherCause(roll.readEach("record", [id])[0]),
   );

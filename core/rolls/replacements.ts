@@ -64,7 +64,8 @@ export function stopIfUnhealthy(roll: Roll): RunResult | undefined {
   const failed = troubles.find(
     ({ since, hasFailed }) => (hasFailed && !isProven) || secondsBetween(since, roll.now) > limit,
   );
-  if (failed) return roll.stop(`no replacement became healthy: ${failed.why}`, failed.id);
+  if (failed)
+    return roll.stop(`no replacement became healthy: ${failed.why}`, failed.id, failed.since);
   return troubles.some(({ hasFailed }) => hasFailed) ? awaitJoins(roll) : undefined;
 }
 

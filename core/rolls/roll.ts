@@ -125,8 +125,8 @@ export class Roll {
   }
 
   /** Marks the run as stopped. The next pass, with that stored, withdraws the requests of the nodes that are still waiting. */
-  stop(why: string, failedInstance?: InstanceId): RunResult {
-    this.update({ stopped: { why, at: this.now, failedInstance } });
+  stop(why: string, failedInstance?: InstanceId, awaitedSince?: Date): RunResult {
+    this.update({ stopped: { why, at: this.now, failedInstance, awaitedSince } });
     return again(1, `the run is stopping: ${why}`);
   }
 }

@@ -253,6 +253,8 @@ export const RunItem = WorkItem.extend({
       isRequested: z.boolean().optional(),
       /** The new instance that did not become healthy, if that is why a roll stopped. */
       failedInstance: InstanceId.optional(),
+      /** Since when the roll had waited for a healthy instance, if that is why it stopped. */
+      awaitedSince: Instant.optional(),
     })
     .optional(),
   /** How often the run was continued after a stop. */
