@@ -2,6 +2,8 @@
 // as on Lambda, and by the latencies of `NetworkModel`. So neither the models' work nor a busy machine counts.
 import { AsyncResource } from "node:async_hooks";
 import { readFileSync } from "node:fs";
+import { syncBuiltinESMExports } from "node:module";
+import nodeTimers from "node:timers";
 import { setImmediate as turn } from "node:timers/promises";
 import { DEPLOYED } from "../../lambdas/runtime/compose.ts";
 import { contextOf } from "../../local/lambda.ts";
@@ -33,6 +35,9 @@ globalThis.setTimeout = (action, milliseconds = 0) => {
   timers.add(timer);
   return timer;
 };
+// middy imports the timer of the invocation's timeout.
+Object.assign(nodeTimers, { setTimeout, clearTimeout });
+syncBuiltinESMExports();
 
 /** Calls that the models have not answered. No time is skipped meanwhile. */
 const open = new Set<Promise<unknown>>();

@@ -1,6 +1,11 @@
 import { describe, expect, it } from "vitest";
 import { nodesOf, Share } from "../../core/contracts/config/groups.ts";
-import { ConfigError, type ConfigInput, parseConfig } from "../../core/contracts/config/index.ts";
+import {
+  ConfigError,
+  type ConfigInput,
+  parseConfig,
+  readerSocketsOf,
+} from "../../core/contracts/config/index.ts";
 import { Rotate } from "../../core/contracts/config/rotation.ts";
 import { watchedIn } from "../../core/contracts/config/watched.ts";
 import { sampleConfig, testConfig } from "../helpers/samples.ts";
@@ -82,6 +87,18 @@ describe("a configuration that would do harm is refused", () => {
           `${title} refuses ${most} connections from one address (http_max_conns_per_client): ` +
           "lower maxConcurrency or maxSockets",
       ]);
+    },
+  );
+
+  it.each([
+    [2, 3],
+    [6, 3],
+    [7, 6],
+    [9, 9],
+  ])(
+    "and with a concurrency of %i, scale-pools reads over %i of them",
+    (maxConcurrency, sockets) => {
+      expect(readerSocketsOf(testConfig({ nomad, functions: { maxConcurrency } }))).toBe(sockets);
     },
   );
 

@@ -1,5 +1,5 @@
 import { expect, it } from "vitest";
-import { effectsOf, withFewRestarts } from "../../core/rolls/outcome.ts";
+import { withEffects, withFewRestarts } from "../../core/rolls/outcome.ts";
 import { LAUNCH_HOOK, startSweeping, TERMINATE_HOOK, WHOLE_CLUSTER } from "../helpers/launches.ts";
 import { Runbooks } from "../helpers/runbooks.ts";
 import { GROUP } from "../helpers/scenario.ts";
@@ -84,8 +84,10 @@ it("a dry run names the restarts, and makes none", async () => {
 });
 
 it("the record of a large roll keeps the restarts that its table shows, and counts the others", () => {
-  const restarts = Array(30).fill({ job: "wiki", group: "g" });
-  const all = Array(100).fill({ isOver: true, restarts });
+  const restartsOn = (node) =>
+    Array.from({ length: 30 }, (_, n) => ({ job: `wiki-${node}-${n}`, group: "g" }));
+  const all = Array.from({ length: 100 }, (_, n) => ({ isOver: true, restarts: restartsOn(n) }));
+  const effectsOf = (nodes) => withEffects("done", { nodes });
   const kept = withFewRestarts(all);
   expect(kept.flatMap((node) => node.restarts ?? [])).toHaveLength(210);
   expect(effectsOf(kept)).toBe(effectsOf(all));

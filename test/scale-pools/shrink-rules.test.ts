@@ -115,6 +115,7 @@ test.each([
     "job big fits on no other node (not enough",
     { nodes: [[big], [big, pin], [big, pin], [big, pin]] },
   ],
+  ["job big fits on no other node (not enough", { nodes: [[big], ...Array(250).fill([big, pin])] }],
   [
     "(no host volume certs)",
     pair([job("tls", { Volumes: { v: { Source: "certs", ReadOnly: true } } })]),
@@ -557,4 +558,15 @@ test("an outdated node goes before a current one, even an empty one", async () =
 test("a current node goes if no outdated node has capacity for its services", async () => {
   const nodes = [[big], [pin], { jobs: [pin, web, api], isOutdated: true }];
   expect((await onePass({ nodes })).unneeded).toEqual([0]);
+});
+
+test("in a large pool, a service finds the only node that it fits on", async () => {
+  const [picky, small] = [where("=", "r2"), job("small", { memory: 10 })];
+  const nodes = [
+    { jobs: [picky], rack: "r2" },
+    ...Array(250).fill([big, pin]),
+    { jobs: [small, pin], rack: "r2" },
+    [pin],
+  ];
+  expect((await onePass({ since: 600, nodes })).unneeded).toHaveLength(1);
 });

@@ -4,10 +4,10 @@ import { SERVICES_ITEM } from "../../core/contracts/stored/services.ts";
 import { RealLimits } from "../helpers/real-limits.ts";
 
 async function coldStart(nomadMilliseconds: number) {
-  const world = new RealLimits({ nodes: 20, scalePools: true, policies: { capacity: {} } });
+  const world = new RealLimits({ nodes: 60, scalePools: true, policies: { capacity: {} } });
   world.milliseconds.nomad = nomadMilliseconds;
   await world.clock.advance(10);
-  for (let n = 0; n < 380; n++) world.cluster.nomad.registerJob({ id: `service-${n}` });
+  for (let n = 0; n < 1_140; n++) world.cluster.nomad.registerJob({ id: `service-${n}` });
   const continuedAt: number[] = [];
   world.onCall = ({ input }) => {
     if (Object(input).MessageBody?.includes("listUntil"))
