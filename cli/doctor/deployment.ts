@@ -32,6 +32,7 @@ import { isStuck } from "../../views/work.ts";
 import { connectTable, tableOfStack, tablesOf, withConfig } from "../deployment.ts";
 import { checkDurations } from "./durations.ts";
 import { type Finding, ok, type Result, runCheck, type Subject, unsure, wrong } from "./finding.ts";
+import { checkRotations } from "./rotations.ts";
 
 interface TableLookup {
   /** Undefined when Drover is not deployed, or its table can't be read. */
@@ -123,6 +124,7 @@ export function checkDeployment(
     ),
     ["work", () => checkOperations(table)],
     ["credentials", () => checkCredentials(table, config)],
+    ["rotations", async () => checkRotations(config)],
     ["functions", () => checkFunctions(config)],
     ["durations", () => checkDurations(config, new Date())],
     ["events", () => checkEvents(config, bus, file)],

@@ -123,9 +123,21 @@ export const revoke: RotationStep = {
     const old = retired
       ? "the old credential is no longer valid"
       : "there was no old credential to revoke";
-    return finish("rotated", rolledForward ?? `${minted?.accessor} is in use, and ${old}`);
+    const use = hasProofOfUse(pass, kind)
+      ? "is in use"
+      : "is published, with no proof that a consumer has it";
+    return finish("rotated", rolledForward ?? `${minted?.accessor} ${use}, and ${old}`);
   },
 };
+
+/** Whether a rotation that was not rolled back has seen a renewal, an opened wrapping or an agent's confirmation. */
+function hasProofOfUse(pass: Publishing, kind: Kind): boolean {
+  // Earlier steps have waited for the renewal, or until all members use the gossip key.
+  if (renewalsShowUse(pass, kind) || kind.use) return true;
+  const { delivered, current } = pass.record;
+  const wrappings = delivered && delivered.version === current?.version ? delivered.told : [];
+  return [...(pass.attempt.told ?? []), ...wrappings].some(({ result }) => result === "success");
+}
 
 /** @returns whether the server no longer knows the credential. */
 async function revokeAndConfirm(pass: Publishing, kind: Kind, accessor: string): Promise<boolean> {

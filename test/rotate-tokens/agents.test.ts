@@ -1,4 +1,5 @@
 import { describe, expect, it } from "vitest";
+import { checkRotations } from "../../cli/doctor/rotations.ts";
 import { createVariableMirrors } from "../../lambdas/rotate-tokens/clients/mirrors.ts";
 import type { AwsModel } from "../../local/aws/model.ts";
 import type { VirtualClock } from "../../local/clock.ts";
@@ -49,6 +50,14 @@ describe("a token that running agents are given", () => {
       expect(why).not.toContain("i-00000000000000001");
       await expectAllUse(world.thing.first, world, "taken-back");
     }));
+
+  it("is reported as in use once they have confirmed it", async () => {
+    const world = start();
+    await world.start();
+    await world.ended(LIMIT_SECONDS);
+    expect((await world.record())?.last?.why).toContain("is in use");
+    expect(checkRotations({ rotate: { of: world.configured } })).toEqual([]);
+  });
 
   it("waits for one that is away for a while", async () => {
     const world = start();

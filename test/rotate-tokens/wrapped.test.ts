@@ -1,4 +1,5 @@
 import { describe, expect, it } from "vitest";
+import { checkRotations } from "../../cli/doctor/rotations.ts";
 import { crashAtAnyCall } from "../helpers/crash.ts";
 import { allWell, SECRET, standing } from "../helpers/rotating.ts";
 import { GROUP, WrappedRotating } from "./wrapped-rotating.ts";
@@ -33,6 +34,14 @@ describe("a secret id that machines get in wrappings", () => {
       expect(world.current()).not.toBe(world.first);
       await expectAllUse(world.current(), world);
     }));
+
+  it("is reported as in use once they have opened their wrappings", async () => {
+    const world = new WrappedRotating({ settings: { reload: undefined } });
+    await world.start();
+    await world.ended();
+    expect((await world.record())?.last?.why).toContain("is in use");
+    expect(checkRotations({ rotate: { of: world.configured } })).toEqual([]);
+  });
 
   it("is in nothing that Drover writes, nor is what opens a wrapping", async () => {
     const world = new WrappedRotating();

@@ -108,7 +108,7 @@ const AttemptItem = z.object({
 
 /** How an attempt can end. */
 export const ROTATION_OUTCOMES = [
-  /** The new credential is in use, and the old one revoked. */
+  /** The new credential is current, and the old one revoked. */
   "rotated",
   /** The new credential could not be used and was revoked. The old one is still current. */
   "taken-back",
