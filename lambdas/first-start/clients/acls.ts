@@ -52,7 +52,13 @@ export function openAcls(
     as,
     knows,
     restore: (token, file) => sendSnapshot(product, as(token), file),
-    isBootstrapped: async () => knows(await options.token()),
+    async isBootstrapped() {
+      const cached = await options.token();
+      if (await knows(cached)) return true;
+      // An operator may have replaced the management token since it was cached.
+      const stored = await options.refreshToken?.();
+      return stored !== cached && knows(stored);
+    },
     async hasLeader() {
       const leader = await http.read({ method: "GET", path: "/v1/status/leader" }, z.string());
       return Boolean(leader?.value);
