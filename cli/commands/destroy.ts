@@ -208,7 +208,9 @@ async function printRemainingData(
           items.some(({ lock }) => lock)
             ? `${OBJECT_LOCK_NOTICE} Then run: ${command}`
             : `To delete it, run: ${command}`,
-          `Until the data is deleted, do not name a new deployment ${config.name}.`,
+          config.cluster
+            ? `Until then, a cluster named ${config.name} can only be rebuilt from it: drover docs backup after-the-stacks-were-deleted`
+            : `Until the data is deleted, do not name a new deployment ${config.name}.`,
         ]
       : []),
     ...describeNeverDeleted(config),

@@ -169,7 +169,7 @@ export function readFindings(assembly: string, ...severities: readonly string[])
 }
 
 /** @returns undefined if there is no such file. */
-function readJson(folder: string, file: string): unknown {
+export function readJson(folder: string, file: string): unknown {
   const path = join(folder, file);
   if (!existsSync(path)) return undefined;
   try {

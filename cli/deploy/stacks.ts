@@ -11,6 +11,7 @@ import { isSameTemplate } from "../plan/pending.ts";
 import type { Retained } from "../plan/retained.ts";
 import type { Toolkit } from "../toolkit.ts";
 import type { Stack, StackTemplate } from "./assembly.ts";
+import { withoutResources } from "./overlay.ts";
 import { DENIED, liftProtection, readStatus, UNFINISHED, unlessDenied } from "./stack-status.ts";
 import { withProgress } from "./watch.ts";
 
@@ -61,17 +62,22 @@ export async function copySoftwareIfMissing({
   else await copySoftware(file);
 }
 
-/** Imports existing resources into a deployed stack, and changes nothing else in the stack. */
+/** Imports existing resources into a stack, and changes nothing else in it. A new stack is first created empty. */
 export async function importResources(
   job: Job,
   stack: Stack,
   resources: readonly Retained[],
 ): Promise<void> {
+  if (!wasDeployed(job, stack)) await deployStack(job, withoutResources(stack, job.toolkit.folder));
   const mapping = join(job.toolkit.folder, "import.json");
   const identifiers = resources.map(({ logicalId, identifier }) => [logicalId, identifier]);
   writeFileSync(mapping, JSON.stringify(Object.fromEntries(identifiers)));
   // With --force the toolkit leaves the template's other changes to the deployment that follows.
   await runToolkit(job, stack, "import", stack.id, "--force", "--resource-mapping", mapping);
+}
+
+function wasDeployed({ deployed = [] }: Job, stack: Stack): boolean {
+  return deployed.some(({ id }) => id === stack.id);
 }
 
 const FAILED = /_FAILED$|^ROLLBACK_/;
@@ -93,13 +99,15 @@ export async function deployStack(job: Job, stack: Stack): Promise<void> {
     // Not the toolkit's --yes, which would also agree to a rollback.
     ...(job.yes ? ["--require-approval", "never"] : []),
   ];
+  const takesOver = job.config.cluster?.sealKeyArn && (isNew || !wasDeployed(job, stack));
+  const changeSet = takesOver ? ["--import-existing-resources"] : [];
   if (isNew && id === "Servers")
     print("This step waits until Drover has set up the servers, and prints the progress.");
   await prepareRetry(job, stack, status);
   await withProgress(job, stack, async () => {
     // Retry without a change set: a failed stack with an unchanged template has an empty change set, which the toolkit
     // reports as a success (aws/aws-cdk-cli#1972).
-    for (const method of [[], ["--method", "direct", "--force"]]) {
+    for (const method of [changeSet, ["--method", "direct", "--force"]]) {
       await runToolkit(job, stack, "deploy", id, "--exclusively", ...options, ...method);
       if (!FAILED.test((await readStatus(name)) ?? "")) return;
     }

@@ -35,6 +35,7 @@ import { listTagged } from "../destroy/data.ts";
 import { findKeptVolumes, findLogGroups } from "../destroy/kinds.ts";
 import type { Facts, RunningGroup } from "./change.ts";
 import type { Deployed } from "./plan.ts";
+import { type FactsWithRemains, readRemains } from "./remains.ts";
 
 /**
  * Reads what is deployed, whichever release has deployed it. If the credentials are denied, as a pipeline's often are,
@@ -50,7 +51,8 @@ export async function readDeployed(
   for (const getIdentity of [async () => ({}), () => assumeLookupRole(deployment.config, wanted)]) {
     try {
       best = await read(deployment, wanted, await getIdentity());
-      if (!best.config || (best.facts.sizes && best.facts.tagged)) return best;
+      const { sizes, tagged, remainsDenial } = best.facts;
+      if (best.config ? sizes && tagged : !remainsDenial) return best;
     } catch (error) {
       if (!isDenied(error)) throw error;
       denial ||= oneLine(error.message, 300);
@@ -71,7 +73,7 @@ async function read(
   wanted: readonly Stack[],
   identity: Identity,
 ): Promise<Deployed> {
-  const { name } = deployment.config;
+  const { name, cluster } = deployment.config;
   const found = await Promise.all(wanted.map((stack) => readStack(stack, identity)));
   const stacks = found.flatMap((stack) => stack ?? []);
   if (!stacks.some(({ id }) => id === "Automation")) {
@@ -79,7 +81,15 @@ async function read(
     const keptVolumes = hasKeptVolumes(deployment.config)
       ? await findKeptVolumes(deployment, identity).catch(unlessDeniedOrGone)
       : undefined;
-    return { stacks, facts: { ...(await readNeighbourFacts(wanted, identity)), keptVolumes } };
+    const createsFoundation = wanted.some(({ id }, index) => id === "Foundation" && !found[index]);
+    const former =
+      createsFoundation || cluster?.sealKeyArn
+        ? await readFormerFacts(deployment.config, identity)
+        : {};
+    return {
+      stacks,
+      facts: { ...(await readNeighbourFacts(wanted, identity)), ...former, keptVolumes },
+    };
   }
   try {
     const config = await readConfig(name, identity);
@@ -228,6 +238,16 @@ async function readTagged(config: Config, identity: Identity): Promise<string[]>
     ...arns.filter((arn) => !arn.startsWith(prefix)),
     ...logGroups.map(({ id }) => prefix + id),
   ];
+}
+
+async function readFormerFacts(config: Config, identity: Identity): Promise<FactsWithRemains> {
+  try {
+    const tagged = await readTagged(config, identity);
+    return { tagged, remains: await readRemains(config, tagged, identity) };
+  } catch (error) {
+    if (!isDenied(error)) throw error;
+    return { remainsDenial: oneLine(error.message, 300) };
+  }
 }
 
 /**

@@ -10,13 +10,13 @@ import { planTransition } from "./transition.ts";
 
 // The ways of separating a job from its kept volume that no single field shows. rules/volumes.ts judges the fields.
 
-/** Refuses to create the stack Pools beside the volumes of a destroyed deployment. Only an existing stack imports them. */
+/** Refuses to create the stack Pools beside the volumes of a destroyed deployment. An existing stack and a rebuild import them. */
 export function findFormerVolumes(
   config: Config,
   deployed: readonly StackTemplate[],
   { keptVolumes = [] }: Facts,
 ): Change[] {
-  if (deployed.some(({ id }) => id === "Pools")) return [];
+  if (config.cluster?.sealKeyArn || deployed.some(({ id }) => id === "Pools")) return [];
   return allKeptVolumes(config).flatMap(({ pool, volume: { name, fromSnapshot }, key }) => {
     const former = listed(
       keptVolumes.flatMap((each) => (each.key === key && each.hasData ? each.id : [])),

@@ -6,22 +6,17 @@ import type { Software } from "../../core/contracts/config/software.ts";
 import { withSoftware } from "../../infra/machines/software.ts";
 import { property, resourcesOf, type StackTemplate } from "../deploy/assembly.ts";
 import { estimateCost, totalOf } from "../deploy/cost.ts";
-import {
-  type Change,
-  type Facts,
-  refused,
-  VERDICTS,
-  type Verdict,
-  warning,
-  worstOf,
-} from "./change.ts";
+import { type Change, refused, VERDICTS, type Verdict, warning, worstOf } from "./change.ts";
 import { compareFields } from "./fields.ts";
 import { compareKeptPools, findFormerVolumes } from "./kept-volumes.ts";
 import { explainPending, findPending } from "./pending.ts";
 import { removedPools, withDeployedLimits } from "./pools.ts";
+import { judgeRebuild } from "./rebuild.ts";
 import { findDanglingReferences } from "./references.ts";
+import type { FactsWithRemains } from "./remains.ts";
 import { compareResources } from "./resources.ts";
-import { findRetained, type Retained } from "./retained.ts";
+import { findRetained, needingImport, type Retained } from "./retained.ts";
+import { findIneffectiveRotations } from "./rotations.ts";
 import { anotherDeployment, judgeQualifier } from "./rules/index.ts";
 import { compareSizes, warnOfUnreadSizes } from "./sizes.ts";
 import { withDeployedPlugins } from "./storage.ts";
@@ -51,7 +46,7 @@ export interface Deployed {
   readonly unread?: string | undefined;
   /** Why the old file could not be synthesized, so that it has no stacks. */
   readonly unsynthesized?: string;
-  readonly facts: Facts;
+  readonly facts: FactsWithRemains;
 }
 
 export interface Plan {
@@ -114,6 +109,7 @@ function compare(
       ...compareSoftware(comparison),
       ...compareKeptPools(comparison),
       ...findFormerVolumes(after, stacks, facts),
+      ...findIneffectiveRotations(after),
     ],
     comparison,
   );
@@ -126,7 +122,7 @@ function compare(
     changes.push({ path: "deployment", edit: "unknown", ...effect });
   }
   const isInAccount = stacks.some(({ status }) => status);
-  const retained = findRetained(stacks, wanted.stacks, facts);
+  const retained = findRetained(stacks, wanted.stacks, facts, Boolean(after.cluster?.sealKeyArn));
   const removed = removedPools(comparison).map(({ name }) => groupName(after.name, name));
   return {
     ...planOf([
@@ -145,7 +141,7 @@ function compare(
     isUpgrade: isUpgrade(comparison, stacks),
     poolsKeep: releasesToKeep(comparison, stacks),
     transition: planTransition(comparison),
-    retained,
+    retained: needingImport(retained, stacks),
   };
 }
 
@@ -167,14 +163,18 @@ function planWithoutDeployedConfig(
   wanted: Revision,
 ): Verdicts {
   const { neighbours = [], takenRole } = facts;
-  const { name, region } = wanted.config;
+  const { name, region, cluster } = wanted.config;
   // Network may be replaced in a new deployment: it has no machines yet, and a wrong zone may be why the first attempt failed.
   const changes = compareResources(
     stacks.filter(({ id }) => unread || id !== "Network"),
     wanted.stacks,
     [],
   );
-  changes.push(...compareQualifiers(stacks, wanted.config));
+  changes.push(
+    ...compareQualifiers(stacks, wanted.config),
+    ...judgeRebuild(wanted.config, stacks, facts),
+    ...findIneffectiveRotations(wanted.config),
+  );
   if (unread) {
     const effect = warning(
       `The edits are not checked, since the deployed configuration can't be read: ${unread}. Check them with drover plan --from.`,
@@ -191,9 +191,13 @@ function planWithoutDeployedConfig(
   } else if (neighbours.length > 0) {
     changes.push({ path: "name", edit: name, ...anotherDeployment(neighbours) });
   }
+  const isRebuilt = Boolean(cluster?.sealKeyArn) && worstOf(changes) !== "refused";
+  const retained = isRebuilt ? findRetained(stacks, wanted.stacks, facts, true) : [];
+  changes.push(...retained.map(({ change }) => change));
   return {
     ...planOf([...changes, ...compareSoftware({ after: withSoftware(wanted.config), facts })]),
     isNew: true,
+    retained: needingImport(retained, stacks),
   };
 }
 

@@ -10,6 +10,8 @@ export interface Retained {
   readonly logicalId: string;
   /** The identifier with which CloudFormation imports the resource, such as `{ FileSystemId: "fs-1" }`. */
   readonly identifier: Readonly<Record<string, string>>;
+  /** The template has the identifier, so CloudFormation can find the resource by itself. */
+  readonly isNamed: boolean;
   readonly change: Change;
 }
 
@@ -41,19 +43,20 @@ const IMPORTABLE: Readonly<Record<string, Importable>> = {
 /**
  * The resources that the stacks would create, although the deployment already has them. A name alone does not prove
  * ownership, so only resources with the deployment's tag count.
+ * @param isRebuilt whether new stacks take over what a destroyed deployment has retained. Otherwise that is left alone.
  */
 export function findRetained(
   before: readonly StackTemplate[],
   after: readonly StackTemplate[],
   facts: Pick<Facts, "tagged" | "keptVolumes">,
+  isRebuilt = false,
 ): Retained[] {
   return after.flatMap(({ id: stack, resources }) => {
     const deployed = before.find(({ id }) => id === stack);
-    // A new stack imports nothing. Resources that a destroyed deployment has retained are left alone, for a later restore.
-    if (!deployed) return [];
+    if (!deployed && !isRebuilt) return [];
     return Object.entries(resources).flatMap(([logicalId, resource]) => {
-      if (deployed.resources[logicalId]) return [];
-      const { key, found } = candidatesFor(resource, deployed, facts);
+      if (deployed?.resources[logicalId]) return [];
+      const { key, found } = candidatesFor(resource, deployed?.arn, facts);
       if (!found[0] || !isRetained(resource)) return [];
       const noun = STATEFUL[resource.Type]?.noun;
       const effect =
@@ -65,15 +68,28 @@ export function findRetained(
               `More than one ${noun} is retained: ${found.join(", ")}. Remove the tag ${DEPLOYMENT_TAG} from those that you don't want to use.`,
             );
       const change = { path: `${stack}/${logicalId}`, edit: "imported", ...effect };
-      return { stack, logicalId, identifier: { [key]: found[0] }, change };
+      const isNamed = property(resource, key) === found[0];
+      return { stack, logicalId, identifier: { [key]: found[0] }, isNamed, change };
     });
   });
+}
+
+/** The resources that need an import operation. A new stack needs none if it finds all of them by their names. */
+export function needingImport(
+  retained: readonly Retained[],
+  deployed: readonly StackTemplate[],
+): Retained[] {
+  const importing = [
+    ...deployed.map(({ id }) => id),
+    ...retained.flatMap(({ stack, isNamed }) => (isNamed ? [] : stack)),
+  ];
+  return retained.filter(({ stack }) => importing.includes(stack));
 }
 
 /** The identifiers of the existing resources that could be imported as this resource of the template. */
 function candidatesFor(
   resource: Resource,
-  deployed: StackTemplate,
+  stackArn: string | undefined,
   { tagged = [], keptVolumes = [] }: Pick<Facts, "tagged" | "keptVolumes">,
 ): { readonly key: string; readonly found: readonly string[] } {
   if (resource.Type === "AWS::EC2::Volume") {
@@ -88,12 +104,12 @@ function candidatesFor(
   if (!kind) return { key: "", found: [] };
   const found = tagged
     .flatMap((arn) => kind.inArn.exec(arn)?.[1] ?? [])
-    .filter((value) => kind.isSingle || value === nameOf(resource, kind, deployed));
+    .filter((value) => kind.isSingle || value === nameOf(resource, kind, stackArn));
   return { key: kind.key, found };
 }
 
 /** A resource's name. Only the backup vault's name is computed: a prefix and the UUID of its stack. */
-function nameOf(resource: Resource, { key }: Importable, { arn }: StackTemplate): unknown {
+function nameOf(resource: Resource, { key }: Importable, stackArn: string | undefined): unknown {
   const prefix = property(resource, `${key}.Fn::Join.1.0`);
-  return prefix ? `${prefix}${arn?.split("/").at(-1)}` : property(resource, key);
+  return prefix ? `${prefix}${stackArn?.split("/").at(-1)}` : property(resource, key);
 }

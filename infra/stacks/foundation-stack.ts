@@ -15,12 +15,17 @@ import {
   Port,
   SecurityGroup,
 } from "aws-cdk-lib/aws-ec2";
-import { Key, KeySpec, KeyUsage } from "aws-cdk-lib/aws-kms";
+import { type IKey, Key, KeySpec, KeyUsage } from "aws-cdk-lib/aws-kms";
 import { BlockPublicAccess, Bucket, BucketEncryption } from "aws-cdk-lib/aws-s3";
 import { PrivateDnsNamespace, type Service } from "aws-cdk-lib/aws-servicediscovery";
 import { StringParameter } from "aws-cdk-lib/aws-ssm";
 import { Construct } from "constructs";
-import { API_PORTS, sealKeyAlias, zoneName } from "../../core/contracts/config/cluster.ts";
+import {
+  API_PORTS,
+  sealKeyAlias,
+  sealKeyDescription,
+  zoneName,
+} from "../../core/contracts/config/cluster.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
 import { caKeyAlias } from "../../core/contracts/stored/certificates.ts";
 import { existingVpc, networkOf } from "../constructs/network.ts";
@@ -41,7 +46,7 @@ export class FoundationStack extends Stack {
   /** `servers.<name>.internal`. join-server and drain-server write its records. */
   readonly serversName: Service;
   /** Unseals Vault and encrypts Nomad's keyring. */
-  readonly sealKey: Key;
+  readonly sealKey: IKey;
   /** The private key of the CA, which signs the machines' certificates. */
   readonly caKey: Key;
   /** What new machines install. `drover software` fills it. */
@@ -56,15 +61,8 @@ export class FoundationStack extends Stack {
       value: this.firewall.clients.securityGroupId,
       description: "The security group of all Nomad clients, for the rules of your databases",
     });
-    this.sealKey = new Key(this, "SealKey", {
-      alias: sealKeyAlias(deployment),
-      description: `Unseals Vault and encrypts Nomad's keyring in ${deployment}: without it their data is lost`,
-      enableKeyRotation: true,
-      // CloudFormation fails an update of this property, so `false` leaves the template as it is.
-      multiRegion: config.cluster?.multiRegionSealKey || undefined,
-      pendingWindow: Duration.days(30),
-      removalPolicy: RemovalPolicy.RETAIN,
-    });
+    this.sealKey = sealKeyOf(this, config);
+    this.sealKey.addAlias(sealKeyAlias(deployment));
     this.caKey = new Key(this, "CaKey", {
       alias: caKeyAlias(deployment),
       description: `Signs the certificates of the machines in ${deployment}`,
@@ -99,6 +97,19 @@ export class FoundationStack extends Stack {
       stringValue: this.software.bucketName,
     });
   }
+}
+
+/** A rebuilt cluster uses the retained key, which stays outside the stack. */
+function sealKeyOf(scope: Construct, { name, cluster }: Config): IKey {
+  if (cluster?.sealKeyArn) return Key.fromKeyArn(scope, "SealKey", cluster.sealKeyArn);
+  return new Key(scope, "SealKey", {
+    description: sealKeyDescription(name),
+    enableKeyRotation: true,
+    // CloudFormation fails an update of this property, so `false` leaves the template as it is.
+    multiRegion: cluster?.multiRegionSealKey || undefined,
+    pendingWindow: Duration.days(30),
+    removalPolicy: RemovalPolicy.RETAIN,
+  });
 }
 
 /** Who reaches whom in a cluster. */

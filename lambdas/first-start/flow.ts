@@ -21,6 +21,7 @@ import { PortError } from "../../core/engine/ports/index.ts";
 import { reconcileLogins } from "./logins.ts";
 import { type FirstStartRecord, NEXT_MINUTE, type Part, Start, type Starter } from "./ports.ts";
 import {
+  checkRetainedSecrets,
   replaceEndedAllocations,
   restartClients,
   restartVault,
@@ -36,6 +37,7 @@ interface Step {
 
 /** The steps that turn new servers into a cluster. Each step checks whether its result exists, and acts only if not. */
 const STEPS: readonly Step[] = [
+  { name: "check retained secrets", run: checkRetainedSecrets },
   { name: "create secrets", run: createSecrets },
   { name: "wait for servers", run: waitForLeaders },
   { name: "restore Consul", run: (pass) => restoreAcls("consul", pass) },

@@ -180,5 +180,5 @@ export async function composeStarter(
     clock,
     newId,
   };
-  return { ports, names };
+  return { ports, names, isRebuilt: config.cluster?.sealKeyArn !== undefined };
 }

@@ -34,6 +34,8 @@ export interface Part {
   readonly wanted?: Settings;
   /** Whether the part is created again when somebody has deleted it. @default only during a set-up */
   readonly isRequired?: boolean;
+  /** Replaces the values that point at the deployment itself, such as its CA. A snapshot can have a former deployment's. */
+  repoint?(found: Settings): Settings;
   /** @returns false or undefined when it does not exist. */
   read(): Promise<Settings | false | undefined>;
   /**
@@ -171,6 +173,8 @@ export type FirstStartRecord = Readonly<FirstStartItem>;
 export interface Starter {
   readonly ports: FirstStartPorts;
   readonly names: SecretNames;
+  /** The deployment continues a destroyed one (`cluster.sealKeyArn`), so the cluster has had data even without a record. */
+  readonly isRebuilt: boolean;
 }
 
 /** The secrets of the servers, and those with the tokens of Drover's functions. */
@@ -186,11 +190,13 @@ export const NEXT_MINUTE = 0;
 export class Start extends CheckpointedPass<FirstStartRecord> {
   readonly ports: FirstStartPorts;
   readonly names: SecretNames;
+  readonly isRebuilt: boolean;
 
-  constructor(record: FirstStartRecord, { ports, names }: Starter) {
+  constructor(record: FirstStartRecord, { ports, names, isRebuilt }: Starter) {
     super(record, ports.clock);
     this.ports = ports;
     this.names = names;
+    this.isRebuilt = isRebuilt;
   }
 
   /**

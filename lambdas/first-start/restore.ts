@@ -1,3 +1,4 @@
+import { rootCredentials } from "../../core/contracts/stored/first-start.ts";
 import {
   PRODUCTS,
   type Product,
@@ -17,6 +18,16 @@ import { NEXT_MINUTE, type Start, type VaultServer } from "./ports.ts";
  * that only empty servers accept as their bootstrap token, and that the snapshot then erases. So no wrong response, crash or
  * late invocation can make Drover overwrite a cluster that has data, or restore a cluster twice.
  */
+
+/** Stops a rebuild that lacks a root credential. A generated one would not fit the snapshots. */
+export async function checkRetainedSecrets(pass: Start): Promise<Result<never>> {
+  if (!pass.isRebuilt || pass.record.completedAt) return next;
+  for (const { secret, field } of rootCredentials(pass.names)) {
+    if (!(await pass.ports.secrets.read(secret))?.[field])
+      return pass.stop(`the rebuild needs the former ${field} in secret ${secret}`);
+  }
+  return next;
+}
 
 /** Restores Consul or Nomad, if its servers are empty and there is a snapshot. */
 export async function restoreAcls(
@@ -225,7 +236,7 @@ async function checkSnapshotVersions(pass: Start): Promise<string | undefined> {
 
 /** A cluster that never had data starts empty. A cluster that had data must not silently start empty. */
 function withoutSnapshot(product: Product, pass: Start): Result<never> {
-  if (!pass.record.completedAt && !pass.record.chosen) return next;
+  if (!pass.isRebuilt && !pass.record.completedAt && !pass.record.chosen) return next;
   const why = `${TITLES[product]} does not have its data, and there is no snapshot to restore`;
   return pass.stop(`${why}: see "Begin with an empty cluster" in docs/tasks/first-start.md`);
 }

@@ -120,7 +120,9 @@ export async function apply(
 ): Promise<readonly Difference[]> {
   const { name, wanted = {} } = part;
   const known = pass.record.written?.[name] ?? UNRECORDED[name];
-  const found = (await part.read()) || undefined;
+  const stored = (await part.read()) || undefined;
+  const found = stored && part.repoint && mayBeInherited(pass) ? part.repoint(stored) : stored;
+  const isRepointed = fingerprint(found) !== fingerprint(stored);
   if (!found && known && !recreate) {
     return [{ name, state: "deleted", reason: `${name} was deleted: Drover does not recreate it` }];
   }
@@ -131,7 +133,7 @@ export async function apply(
   const ours = Object.fromEntries(
     Object.entries(wanted).filter(([field]) => !edited.includes(field)),
   );
-  if (!found || differing.length > edited.length) {
+  if (!found || isRepointed || differing.length > edited.length) {
     await part.write({ ...found, ...ours }, Boolean(found));
     pass.did(found ? `updated ${name}` : (part.journalMessage ?? `created ${name}`));
   }
@@ -151,6 +153,11 @@ export async function apply(
           reason: `${text}, so Drover can't apply an update that it needs`,
         },
       ];
+}
+
+/** Whether the servers have just got snapshots that may be a former deployment's, whose fingerprints the record lacks. */
+function mayBeInherited({ record, isRebuilt }: Start): boolean {
+  return record.restoring !== undefined && (isRebuilt || !record.completedAt);
 }
 
 /** Whether Drover wrote this value. A field that Drover has never written counts as Drover's while it is empty. */

@@ -156,6 +156,31 @@ describe("drover deploy", () => {
     },
   );
 
+  it("has only the new stacks of a rebuild take over resources, and only by a change set", async () => {
+    const file = join(folder, "rebuilt.yaml");
+    const setting = `$&\n  sealKeyArn: arn:aws:kms:${region}:${account}:key/1`;
+    writeFileSync(file, readFileSync(FILE, "utf8").replace(/^cluster:/m, setting));
+    const { done } = await deploy(["--config", file], {
+      parameters: COMPLETE,
+      stacks: { foundation: "CREATE_COMPLETE", servers: "CREATE_FAILED" },
+      deployed: {
+        stacks: ["Foundation", "Servers"].map((id) => ({
+          id,
+          resources: {},
+          outputs: [],
+          parameters: [],
+        })),
+      },
+      repairedBy: "direct",
+    });
+    expect(done).toEqual([
+      "deploy Foundation",
+      "deploy Automation --no-rollback --import-existing-resources",
+      "deploy Servers --no-rollback --import-existing-resources",
+      "deploy Servers --no-rollback --method direct --force",
+    ]);
+  });
+
   const KEY = { Type: "AWS::KMS::Key", DeletionPolicy: "Retain", Properties: {} };
   it.each([
     ["Foundation", "ROLLBACK_COMPLETE", {}, [`unprotect ${name}-foundation`]],

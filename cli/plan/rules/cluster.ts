@@ -25,6 +25,9 @@ export const NEW_CLUSTER =
 const NEW_NETWORK = refused(
   `The VPC and its subnets would be replaced under running machines. ${NEW_CLUSTER}`,
 );
+export const SEAL_KEY_CHANGED = refused(
+  "The seal key of a deployed cluster can't change, since Vault's data and Nomad's keyring need it. Keep the deployed value. To repeat a rebuild, first run drover destroy.",
+);
 const UNBUILT_IMAGE = warning(
   "The deployment fails unless a build has finished for each architecture: until then, the image's parameter does not exist.",
 );
@@ -88,6 +91,7 @@ export const CLUSTER: Rules = {
     from === to
       ? undefined
       : refused(`KMS can't convert a key, and Vault's data needs the deployed key. ${NEW_CLUSTER}`),
+  "cluster.sealKeyArn": SEAL_KEY_CHANGED,
   "cluster.servers.count": ({ from, to }) => {
     if (Number(to) > Number(from))
       return safe(

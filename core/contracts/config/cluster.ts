@@ -121,6 +121,17 @@ export const Cluster = z.strictObject({
     .describe(
       "Whether [the seal key](../tasks/cluster.md#the-seal-key) can be replicated to another Region. It can't be changed after the first deployment.",
     ),
+  sealKeyArn: z
+    .string()
+    .max(2_048)
+    .regex(
+      /^arn:aws[a-z-]*:kms:[a-z0-9-]+:\d{12}:key\/[a-z0-9-]+$/,
+      "must be the ARN of a KMS key, not its id or an alias",
+    )
+    .optional()
+    .describe(
+      "[Rebuilds](../tasks/backup.md#after-the-stacks-were-deleted) a destroyed cluster from its snapshots, with the seal key that it has left. It can't be changed or removed afterwards.",
+    ),
   pools: z
     .array(Pool)
     .min(1)
@@ -232,6 +243,11 @@ export function setupsOf(config: {
 /** The alias of the KMS key that unseals Vault and encrypts Nomad's keyring. Losing the key loses their data. */
 export function sealKeyAlias(deployment: string): string {
   return `alias/${deployment}-seal`;
+}
+
+/** A retained seal key has lost its alias, and is recognized by this description. So the text must not change. */
+export function sealKeyDescription(deployment: string): string {
+  return `Unseals Vault and encrypts Nomad's keyring in ${deployment}: without it their data is lost`;
 }
 
 /** The path of the introductions in Parameter Store. */

@@ -70,6 +70,11 @@ export type NomadVariable = z.infer<typeof NomadVariable>;
 /** The whole ARN of a secret: Secrets Manager adds a hyphen and six characters to the name. */
 const ARN_END = /^arn:[^:]+:secretsmanager:[^:]*:[^:]*:secret:(.+)-[A-Za-z0-9]{6}$/;
 
+/** The name of a secret that is given by its name or by its ARN. */
+export function secretNameOf(secret: string): string {
+  return ARN_END.exec(secret)?.[1] ?? secret;
+}
+
 /** The fields of every rotation whose value is published in a secret. */
 const Published = CommonFields.extend({
   // Secrets Manager names the secret by its whole ARN when it starts a rotation.
@@ -398,8 +403,7 @@ function exclusiveTargetsOf(rotation: Rotation): Readonly<Record<string, string 
   const { secret, parameter, nomadVariable: variable } = rotation;
   return {
     ...common,
-    // A secret can be named by its name or by its ARN.
-    secret: ARN_END.exec(secret)?.[1] ?? secret,
+    secret: secretNameOf(secret),
     parameter,
     wrapped: "wrapped" in rotation ? rotation.wrapped?.path : undefined,
     nomadVariable: variable && `${variable.namespace} ${variable.path}`,

@@ -90,3 +90,14 @@ export function clusterSecrets(deployment: string) {
     vaultKeys: named("vault-keys"),
   } as const;
 }
+
+/** The root credentials, each as its secret and field. Restored servers accept only the values of their snapshots. */
+export function rootCredentials(
+  names: ReturnType<typeof clusterSecrets>,
+): readonly { readonly secret: string; readonly field: string }[] {
+  return [
+    { secret: names.consulManagementToken, field: "token" },
+    { secret: names.nomadManagementToken, field: "token" },
+    { secret: names.vaultKeys, field: "rootToken" },
+  ];
+}

@@ -154,20 +154,23 @@ const CLAIMS = [
 function partsForJobs(http: ApiHttp, options: ConsulServersOptions): readonly Part[] {
   const { policy, signingKeys } = options;
   const Description = "Made by Drover for Nomad's jobs";
+  const keys = { JWKSURL: signingKeys.url, ...(signingKeys.ca && { JWKSCACert: signingKeys.ca }) };
   return [
-    namedPart(http, AUTH_METHODS, {
-      Name: METHOD,
-      Description,
-      Type: "jwt",
-      TokenLocality: "local",
-      Config: {
-        JWKSURL: signingKeys.url,
-        ...(signingKeys.ca && { JWKSCACert: signingKeys.ca }),
-        JWTSupportedAlgs: ["RS256"],
-        BoundAudiences: ["consul.io"],
-        ClaimMappings: Object.fromEntries(CLAIMS.map((claim) => [claim, claim])),
-      },
-    }),
+    {
+      ...namedPart(http, AUTH_METHODS, {
+        Name: METHOD,
+        Description,
+        Type: "jwt",
+        TokenLocality: "local",
+        Config: {
+          ...keys,
+          JWTSupportedAlgs: ["RS256"],
+          BoundAudiences: ["consul.io"],
+          ClaimMappings: Object.fromEntries(CLAIMS.map((claim) => [claim, claim])),
+        },
+      }),
+      repoint: (found) => ({ ...found, Config: { ...Object(found.Config), ...keys } }),
+    },
     namedPart(http, POLICIES, {
       Name: "platform",
       Description,

@@ -25,6 +25,15 @@ export function mount(http: ApiHttp, kind: Mounted, path: string, body: object):
   };
 }
 
+/** The fields whose values name the deployment's own servers, CA, Region or IAM roles. */
+const DEPLOYMENT_FIELDS = [
+  "jwks_url",
+  "jwks_ca_pem",
+  "sts_endpoint",
+  "sts_region",
+  "bound_iam_principal_arn",
+];
+
 const Stored = z.object({ data: z.looseObject({}) });
 
 /**
@@ -34,10 +43,12 @@ const Stored = z.object({ data: z.looseObject({}) });
  */
 export function stored(http: ApiHttp, name: string, wanted: Settings, update?: "patch"): Part {
   const path = `/v1/${name}`;
+  const pointers = Object.entries(wanted).filter(([field]) => DEPLOYMENT_FIELDS.includes(field));
   return {
     name: `${name} in Vault`,
     journalMessage: `wrote ${name} in Vault`,
     wanted,
+    repoint: (found) => ({ ...found, ...Object.fromEntries(pointers) }),
     read: async () => (await http.read({ method: "GET", path }, Stored))?.value.data,
     write(settings) {
       const fields = Object.entries(settings).filter(([field]) => !update || field in wanted);
