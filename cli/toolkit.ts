@@ -62,6 +62,8 @@ async function run(
 ): Promise<number> {
   const env: NodeJS.ProcessEnv = {
     CDK_DISABLE_CLI_TELEMETRY: "true",
+    // Drover brings its own toolkit, so the advice to install a newer one would not help.
+    CDK_DISABLE_VERSION_CHECK: "true",
     ...process.env,
     ...variables,
   };

@@ -154,6 +154,7 @@ export function property(resource: Resource | undefined, path: string): unknown 
   return path.split(".").reduce<unknown>((value, key) => Object(value)[key], resource?.Properties);
 }
 
+export const VALIDATION_REPORT = "validation-report.json";
 const Violation = z.object({ description: z.string(), severity: z.string() });
 const ValidationReport = z.object({
   pluginReports: z.array(z.object({ violations: z.array(Violation) })),
@@ -161,7 +162,7 @@ const ValidationReport = z.object({
 
 /** The findings of the synthesis with one of these severities: Drover's own, the CDK's and cdk-nag's. */
 export function readFindings(assembly: string, ...severities: readonly string[]): string[] {
-  const { data } = ValidationReport.safeParse(readJson(assembly, "validation-report.json"));
+  const { data } = ValidationReport.safeParse(readJson(assembly, VALIDATION_REPORT));
   const findings = (data?.pluginReports ?? [])
     .flatMap(({ violations }) => violations)
     .filter(({ severity }) => severities.includes(severity));

@@ -11,7 +11,7 @@ import { isSameTemplate } from "../plan/pending.ts";
 import type { Retained } from "../plan/retained.ts";
 import type { Toolkit } from "../toolkit.ts";
 import type { Stack, StackTemplate } from "./assembly.ts";
-import { withoutResources } from "./overlay.ts";
+import { withoutAdvice, withoutResources } from "./overlay.ts";
 import { DENIED, liftProtection, readStatus, UNFINISHED, unlessDenied } from "./stack-status.ts";
 import { withProgress } from "./watch.ts";
 
@@ -131,7 +131,8 @@ async function prepareRetry(job: Job, stack: Stack, status: string | undefined):
   const needsRollback = failed && !isSameTemplate(failed, stack);
   if (status !== "ROLLBACK_COMPLETE" && !needsRollback) return;
   if ((await liftProtection(stack.name).catch(unlessDenied)) === DENIED || !needsRollback) return;
-  await job.toolkit.run(["rollback", stack.id, "--app", stack.assembly], { signal: job.signal });
+  const app = withoutAdvice(stack.assembly, job.toolkit.folder);
+  await job.toolkit.run(["rollback", stack.id, "--app", app], { signal: job.signal });
 }
 
 async function runToolkit(
@@ -140,7 +141,10 @@ async function runToolkit(
   ...args: string[]
 ): Promise<void> {
   signal?.throwIfAborted();
-  if ((await toolkit.run([...args, "--app", assembly], { signal })) === 0) return;
+  const app = withoutAdvice(assembly, toolkit.folder);
+  // An import lists every resource that it skips, and recommends further cdk commands.
+  const isQuiet = args[0] === "import";
+  if ((await toolkit.run([...args, "--app", app], { signal, isQuiet })) === 0) return;
   signal?.throwIfAborted();
   const hint = yes || process.stdin.isTTY ? "" : ". Without a terminal, --yes gives the approval";
   throw new UserError(`cdk ${args.join(" ")} has failed: see above${hint}`);
