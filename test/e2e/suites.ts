@@ -28,7 +28,7 @@ const CONTRACTS = real("nomad-contract", "consul-contract");
 const SERVERS = real("servers", "long-outage", "found-servers");
 const BACKUP = real("backup");
 const BOOTED = real("cluster", "platform");
-const TOOLS = real("console", "destroy", "templates", "terraform");
+const TOOLS = real("console", "destroy", "rebuild", "toolkit", "templates", "terraform");
 
 /** Each file is in exactly one suite. A new file belongs to `deployed` or `agents`. */
 const SUITES: readonly Suite[] = [

@@ -8,6 +8,7 @@ const arnOf = (service: string, id: string) => `arn:aws:${service}:eu-central-1:
 const [SEAL, CA, LATER, FOREIGN] = ["seal", "ca", "later", "foreign"].map((id) =>
   arnOf("kms", `key/${id}`),
 );
+const ELSEWHERE = SEAL.replace("123456789012", "210987654321");
 const FILES = arnOf("elasticfilesystem", "file-system/fs-1");
 const sealKey = (name: string, created: string) => ({
   Description: `Unseals Vault and encrypts Nomad's keyring in ${name}: without it their data is lost`,
@@ -15,6 +16,7 @@ const sealKey = (name: string, created: string) => ({
 });
 const KEYS = {
   [SEAL]: sealKey("shop", "2026-01-01"),
+  [ELSEWHERE]: sealKey("shop", "2026-01-01"),
   [LATER]: sealKey("shop", "2026-03-01"),
   [FOREIGN]: sealKey("shop-2", "2026-01-01"),
   [CA]: { ...sealKey("shop", "2026-01-01"), Description: "Signs the certificates" },
@@ -153,7 +155,7 @@ describe("a rebuild", () => {
     ]);
   });
 
-  it.each([CA, FOREIGN, LATER, `${SEAL}0`, SEAL.replace("central", "west")])(
+  it.each([CA, FOREIGN, LATER, `${SEAL}0`, ELSEWHERE])(
     "refuses the key %s, and names the right one",
     async (arn) => {
       expect((await plan({ "cluster.sealKeyArn": arn })).changes).toEqual(

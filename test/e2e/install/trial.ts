@@ -142,7 +142,7 @@ async function initialize(name: string, folder: string, bin: string, env: NodeJS
 }
 
 /** MiniStack leaves out the tags and the lock that a template gives to a bucket. */
-async function completeBuckets(name: string, ids = ["foundation", "backup"]): Promise<void> {
+export async function completeBuckets(name: string, ids = ["foundation", "backup"]): Promise<void> {
   const [stacks, s3] = [new CloudFormationClient({}), new S3Client({})];
   for (const StackName of ids.map((id) => `${name}-${id}`)) {
     const { TemplateBody } = await stacks.send(new GetTemplateCommand({ StackName }));
@@ -159,7 +159,7 @@ async function completeBuckets(name: string, ids = ["foundation", "backup"]): Pr
 }
 
 /** What the functions store once a cluster has servers. */
-async function storeData(name: string): Promise<void> {
+export async function storeData(name: string): Promise<void> {
   const secrets = createSecrets(new SecretsManagerClient({}));
   const tokens = [`${name}/nomad-token`, `${name}/consul-token`];
   for (const secret of [...Object.values(clusterSecrets(name)), ...tokens]) {

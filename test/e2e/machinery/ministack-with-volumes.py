@@ -1,9 +1,12 @@
 """Starts MiniStack, whose CloudFormation then also creates, changes, imports and deletes the volumes of its EC2,
-and deploys a template in which only the outputs have changed."""
+deploys a template in which only the outputs have changed, reads one from a virtual-hosted S3 URL,
+and imports a bucket by its name."""
+
+import re
 
 from ministack.app import main
 from ministack.services import ec2
-from ministack.services.cloudformation import changesets, provisioners
+from ministack.services.cloudformation import changesets, helpers, provisioners, stacks
 
 
 def create(_logical_id, properties, stack):
@@ -43,6 +46,27 @@ def diff_with_outputs(before, after, *rest, diff=changesets._diff_resources):
     return changes if before.get("Outputs") == after.get("Outputs") else ExecutableChanges(changes)
 
 
+def parse_as_path_style(url, parse=helpers.urlparse):
+    return parse(re.sub(r"^https://([^./]+)\.(s3\.[^/]+)", r"https://\2/\1", url))
+
+
+imported = {}
+
+
+def deploy_with_imports(name, stack_id, *rest, imports=None, deploy=changesets._deploy_stack_async, **options):
+    imported[stack_id] = imports or {}
+    return deploy(name, stack_id, *rest, imports=imports, **options)
+
+
+def validate_with_imports(*args, validate=stacks._validation_errors):
+    """The name of a bucket that ImportExistingResources has found is no conflict. cdk bootstrap relies on that."""
+    found = imported.pop(args[6], {})
+    return [error for error in validate(*args) if error[0] not in found or error[2] != "NAME_CONFLICT_VALIDATION"]
+
+
+changesets._deploy_stack_async = deploy_with_imports
+stacks._validation_errors = validate_with_imports
+helpers.urlparse = parse_as_path_style
 changesets._resolve_props_for_diff = resolve_with_outputs
 changesets._diff_resources = diff_with_outputs
 provisioners._RESOURCE_HANDLERS["AWS::EC2::Volume"] = {
