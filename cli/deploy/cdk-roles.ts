@@ -1,6 +1,7 @@
 import { AssumeRoleCommand, STSClient } from "@aws-sdk/client-sts";
 import { qualifierOf } from "../../core/contracts/config/account.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
+import type { Stack } from "./assembly.ts";
 
 /** The options of an AWS client. Without `credentials`, the client uses the shell's. */
 export interface Identity {
@@ -24,6 +25,17 @@ export async function assumeRole(RoleArn: string, RoleSessionName: string): Prom
       sessionToken: SessionToken,
     },
   };
+}
+
+/** Assumes the CDK's read-only role, if the stacks name one. */
+export async function assumeLookupRole(
+  config: Config,
+  [stack]: readonly Stack[],
+): Promise<Identity> {
+  if (!stack?.lookupRole) return {};
+
+  const RoleArn = stack.lookupRole.replace(/\$\{AWS::Partition\}/, partitionOf(config));
+  return assumeRole(RoleArn, "drover-plan");
 }
 
 export function partitionOf({ region }: Pick<Config, "region">): string {

@@ -1,16 +1,19 @@
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { CloudFormationClient, paginateDescribeStacks } from "@aws-sdk/client-cloudformation";
 import { qualifierOf } from "../../core/contracts/config/account.ts";
 import { archivesOf, softwareParameters } from "../../infra/machines/software.ts";
 import { UserError } from "../../views/errors.ts";
 import { copySoftware, readParameter } from "../commands/software.ts";
 import type { Configured } from "../deployment.ts";
+import { allOf } from "../destroy/aws.ts";
 import { ask } from "../input.ts";
 import { print, printError } from "../output.ts";
 import { isSameTemplate } from "../plan/pending.ts";
 import type { Retained } from "../plan/retained.ts";
 import type { Toolkit } from "../toolkit.ts";
 import type { Stack, StackTemplate } from "./assembly.ts";
+import { assumeLookupRole, bootstrapName, type Identity } from "./cdk-roles.ts";
 import { withoutAdvice, withoutResources } from "./overlay.ts";
 import { DENIED, liftProtection, readStatus, UNFINISHED, unlessDenied } from "./stack-status.ts";
 import { withProgress } from "./watch.ts";
@@ -72,8 +75,42 @@ export async function importResources(
   const mapping = join(job.toolkit.folder, "import.json");
   const identifiers = resources.map(({ logicalId, identifier }) => [logicalId, identifier]);
   writeFileSync(mapping, JSON.stringify(Object.fromEntries(identifiers)));
+  const bootstrapStack = job.config.bootstrapQualifier && (await findBootstrapStack(job, stack));
+  const options = bootstrapStack ? ["--toolkit-stack-name", bootstrapStack] : [];
   // With --force the toolkit leaves the template's other changes to the deployment that follows.
-  await runToolkit(job, stack, "import", stack.id, "--force", "--resource-mapping", mapping);
+  await runToolkit(
+    job,
+    stack,
+    "import",
+    stack.id,
+    "--force",
+    "--resource-mapping",
+    mapping,
+    ...options,
+  );
+}
+
+/**
+ * The toolkit uploads an import's template of over 50 KiB to the bucket of the stack CDKToolkit, whatever the qualifier
+ * (aws/aws-cdk#32278).
+ * @returns the name of the stack with the qualifier's bucket; undefined after a denial, since a small template needs none.
+ */
+async function findBootstrapStack({ config }: Job, stack: Stack): Promise<string | undefined> {
+  const bucket = bootstrapName("assets", config);
+  const list = (identity: Identity) =>
+    allOf(
+      paginateDescribeStacks({ client: new CloudFormationClient(identity) }, {}),
+      (page) => page.Stacks,
+    );
+  let stacks = await list({}).catch(unlessDenied);
+  if (stacks === DENIED)
+    stacks = await assumeLookupRole(config, [stack]).then(list).catch(unlessDenied);
+  if (stacks === DENIED) return undefined;
+  return stacks.find(({ Outputs }) =>
+    Outputs?.some(
+      ({ OutputKey, OutputValue }) => OutputKey === "BucketName" && OutputValue === bucket,
+    ),
+  )?.StackName;
 }
 
 function wasDeployed({ deployed = [] }: Job, stack: Stack): boolean {

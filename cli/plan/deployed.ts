@@ -25,7 +25,7 @@ import {
   type Stack,
   type StackTemplate,
 } from "../deploy/assembly.ts";
-import { assumeRole, type Identity, partitionOf } from "../deploy/cdk-roles.ts";
+import { assumeLookupRole, type Identity, partitionOf } from "../deploy/cdk-roles.ts";
 import { readRecord } from "../deploy/record.ts";
 import { describeStack, isDenied } from "../deploy/stack-status.ts";
 import { readRunningVersions } from "../deploy/upgrade.ts";
@@ -59,13 +59,6 @@ export async function readDeployed(
     }
   }
   return best ?? { stacks: [], facts: {}, unread: denial };
-}
-
-async function assumeLookupRole(config: Config, [stack]: readonly Stack[]): Promise<Identity> {
-  if (!stack?.lookupRole) return {};
-
-  const RoleArn = stack.lookupRole.replace(/\$\{AWS::Partition\}/, partitionOf(config));
-  return assumeRole(RoleArn, "drover-plan");
 }
 
 async function read(
