@@ -6,7 +6,7 @@ import { basename, join } from "node:path";
 import { Readable } from "node:stream";
 import { pipeline } from "node:stream/promises";
 import { setTimeout as pause } from "node:timers/promises";
-import { DynamoDBClient } from "@aws-sdk/client-dynamodb";
+import { DynamoDB, paginateScan } from "@aws-sdk/client-dynamodb";
 import { serversGroup, serversName } from "../../core/contracts/config/cluster.ts";
 import { readConfigFile } from "../../core/contracts/config/file.ts";
 import { registryHost } from "../../core/contracts/config/platform-parts.ts";
@@ -60,16 +60,17 @@ const environment = {
 Object.assign(process.env, environment);
 /** What a story has broken: `registry`, or the `boot` of new hosts. */
 let broken = "nothing";
+let lastAddress = 1;
 
 await Promise.all([serveNetwork(), startLogs()]);
-await createNodeTable(new DynamoDBClient(), environment[ENVIRONMENT.table]);
+await createNodeTable(new DynamoDB(), environment[ENVIRONMENT.table]);
 for (const { Name, Value } of resources("SSM::Parameter")) {
   aws.parameters.put({ name: Name, value: Value, type: "String" });
 }
 const topic = `arn:aws:sns:${region}:${account}:${name}-alarms`;
 aws.topics.set(topic, [{ SubscriptionArn: `${topic}:1`, Endpoint: config.alarms.emails[0] }]);
 createNotificationTopic(aws, config);
-startFunctions(aws, name);
+let stopFunctions = startFunctions(aws, name);
 // The stacks of the machines are deployed after that of the functions.
 while (!aws.secrets.has(clusterSecrets(name).vaultKeys)) await pause(250);
 createVolumes();
@@ -100,6 +101,11 @@ async function serveNetwork(): Promise<void> {
     if (answerSite && /^\/site\/|ssm-setup-cli$/.test(url)) return answerSite(request);
     if (url.startsWith("/spot-warning/")) {
       aws.ec2.interruptSpot(basename(url));
+      return { body: "" };
+    }
+    if (url === "/destroy") return destroy().then(() => ({ body: "" }));
+    if (url === "/redeploy") {
+      void redeploy();
       return { body: "" };
     }
     if (url === "/mails") return { body: JSON.stringify(aws.mails) };
@@ -150,6 +156,35 @@ function listenerOf(
   };
 }
 
+/** Leaves what a new deployment finds after `drover destroy`: the secrets, the parameters and the snapshots. */
+async function destroy(): Promise<void> {
+  await stopFunctions();
+  for (const group of resources("AutoScaling::AutoScalingGroup")) {
+    for (const hook of group.LifecycleHookSpecificationList)
+      aws.autoScaling.deleteHook(group.AutoScalingGroupName, hook.LifecycleHookName);
+    aws.autoScaling.destroyGroup(group.AutoScalingGroupName);
+  }
+  for (const { id } of aws.ec2.list()) aws.ec2.terminate(id);
+  while (aws.autoScaling.groups().length > 0) await pause(250);
+  aws.cloudMap.records.clear();
+  aws.kms.replaceKey();
+  const dynamo = new DynamoDB();
+  const TableName = environment[ENVIRONMENT.table];
+  for await (const { Items } of paginateScan({ client: dynamo }, { TableName })) {
+    for (const { pk, sk } of Items) await dynamo.deleteItem({ TableName, Key: { pk, sk } });
+  }
+}
+
+/** Deploys the current assembly in the order of its stacks: the functions, the servers, and the pools. */
+async function redeploy(): Promise<void> {
+  stopFunctions = startFunctions(aws, name);
+  createGroups((group) => group === serversGroup(config));
+  const inService = () =>
+    aws.autoScaling.members().filter((each) => each.lifecycleState === "InService");
+  while (inService().length < config.cluster.servers.count) await pause(250);
+  createGroups((group) => group !== serversGroup(config));
+}
+
 /** A launch boots a host, a termination cuts its power, and Run Command runs the synthesized document on it. */
 function connectHosts(): void {
   aws.ec2.onStateChange((instance) => {
@@ -182,8 +217,7 @@ async function endHost(id: string): Promise<void> {
 }
 
 /** Pools have Spot instances. They start at twice their minimum, so that they can be scaled in. */
-function createGroups(): void {
-  let last = 1;
+function createGroups(isWanted = (_group: string) => true): void {
   const templateOf = ({ AutoScalingGroupName, Tags }) => ({
     spot: AutoScalingGroupName !== serversGroup(config),
     tags: Object.fromEntries(
@@ -195,10 +229,11 @@ function createGroups(): void {
       ]),
     ),
     get privateIpAddress() {
-      return HUB.replace(/1$/, `${++last}`);
+      return HUB.replace(/1$/, `${++lastAddress}`);
     },
   });
   for (const group of resources("AutoScaling::AutoScalingGroup")) {
+    if (!isWanted(group.AutoScalingGroupName)) continue;
     const isKept = group.InstanceMaintenancePolicy?.MinHealthyPercentage === 0;
     aws.autoScaling.createGroup({
       name: group.AutoScalingGroupName,

@@ -7,7 +7,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import { CommandFailed, Processes, REPOSITORY } from "../e2e/machinery/processes.ts";
 import { installPrograms, program } from "../e2e/machinery/programs.ts";
 import { buildDisk, DISK, SHOP_ROOT } from "./hosts/disk.ts";
-import { ASSEMBLY, CONFIG_FILE, FOLDER, HOST_SCRIPT, HUB, MACHINE_LOGS } from "./settings.ts";
+import { FOLDER, HOST_SCRIPT, HUB, MACHINE_LOGS, synthesisVariables } from "./settings.ts";
 
 const USAGE = `npm run test:machines -- [COMMAND]
 
@@ -20,7 +20,8 @@ const USAGE = `npm run test:machines -- [COMMAND]
 
 With MACHINES_STORY=site, all of these are about a smaller cluster with a site outside AWS. With
 MACHINES_STORY=shop, they are about one that runs a shop, and with MACHINES_STORY=database about one with
-that shop's database on a kept volume. MACHINES_STORY=tutorial has the tutorial's cluster.`;
+that shop's database on a kept volume. MACHINES_STORY=tutorial has the tutorial's cluster, and
+MACHINES_STORY=rebuild one that is destroyed and rebuilt.`;
 
 const OPERATOR = join(import.meta.dirname, "operator.ts");
 const HUB_PID = join(FOLDER, "pid");
@@ -126,9 +127,7 @@ function cgroups(): string[] {
 }
 
 function synthesize(): Promise<void> {
-  const { context } = JSON.parse(readFileSync(join(REPOSITORY, "cdk.json"), "utf8"));
-  const CDK_CONTEXT_JSON = JSON.stringify({ ...context, config: CONFIG_FILE });
-  const env = { ...ENVIRONMENT, CDK_CONTEXT_JSON, CDK_OUTDIR: ASSEMBLY, CDK_VALIDATION: "false" };
+  const env = { ...ENVIRONMENT, ...synthesisVariables() };
   return processes.run({
     name: "synth",
     command: "node",

@@ -1,9 +1,10 @@
+import { readFileSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { LOGS, REPOSITORY } from "../e2e/machinery/processes.ts";
 
-/** The stories of a site, of the shop, of its database and of the tutorial have clusters of their own. */
+/** Each of these stories has a cluster of its own. */
 export const STORY =
-  (["site", "shop", "database", "tutorial"] as const).find(
+  (["site", "shop", "database", "tutorial", "rebuild"] as const).find(
     (name) => name === process.env.MACHINES_STORY,
   ) ?? "machines";
 export const IS_SITE = STORY === "site";
@@ -21,6 +22,13 @@ export const CONFIG_FILE = join(
   STORY === "machines" ? "cluster.yaml" : `${STORY}.yaml`,
 );
 export const HOST_SCRIPT = join(import.meta.dirname, "hosts/host.sh");
+
+/** The variables with which bin/app.ts synthesizes a file into `ASSEMBLY`. */
+export function synthesisVariables(config = CONFIG_FILE) {
+  const { context } = JSON.parse(readFileSync(join(REPOSITORY, "cdk.json"), "utf8"));
+  const CDK_CONTEXT_JSON = JSON.stringify({ ...context, config });
+  return { CDK_CONTEXT_JSON, CDK_OUTDIR: ASSEMBLY, CDK_VALIDATION: "false" };
+}
 
 /** The address of the bridge. Everything that is no machine runs there: AWS, DNS, the functions and the tests. */
 export const HUB = "10.77.0.1";

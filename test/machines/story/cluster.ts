@@ -35,7 +35,7 @@ export async function awaitCluster() {
   await until(async () => {
     expect(await inService("servers")).toHaveLength(servers.count);
     expect(await inService()).toHaveLength(
-      ["site", "database", "tutorial"].includes(STORY) ? 1 : 2,
+      ["site", "database", "tutorial", "rebuild"].includes(STORY) ? 1 : 2,
     );
   });
   const variables = await operatorVariables();

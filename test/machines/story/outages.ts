@@ -221,7 +221,7 @@ async function lastLaunchOfAServer() {
 }
 
 /** Stands for the schedule. A restore loses the clients and allocations that are newer than its snapshots. */
-async function takeSnapshots() {
+export async function takeSnapshots() {
   const askedAt = Date.now();
   const queue = `${process.env.AWS_ENDPOINT_URL}/${readConfigFile(CONFIG_FILE).account}/snapshot-servers`;
   await sendDelayed(new SQSClient(), queue, { snapshots: PRODUCTS, failures: 0 }, 0);
