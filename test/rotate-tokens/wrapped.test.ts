@@ -38,6 +38,7 @@ describe("a secret id that machines get in wrappings", () => {
   it("is reported as in use once they have opened their wrappings", async () => {
     const world = new WrappedRotating({ settings: { reload: undefined } });
     await world.start();
+    world.at(60, () => world.machines().map((id) => world.open(id)));
     await world.ended();
     expect((await world.record())?.last?.why).toContain("is in use");
     expect(checkRotations({ rotate: { of: world.configured } })).toEqual([]);
