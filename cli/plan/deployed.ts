@@ -66,31 +66,26 @@ async function read(
   wanted: readonly Stack[],
   identity: Identity,
 ): Promise<Deployed> {
-  const { name, cluster } = deployment.config;
+  const { name } = deployment.config;
   const found = await Promise.all(wanted.map((stack) => readStack(stack, identity)));
   const stacks = found.flatMap((stack) => stack ?? []);
-  if (!stacks.some(({ id }) => id === "Automation")) {
+  try {
+    const hasAutomation = stacks.some(({ id }) => id === "Automation");
+    const config = hasAutomation ? await readConfig(name, identity) : undefined;
+    if (config)
+      return { config, stacks, facts: await readFacts(deployment, config, stacks, identity) };
+    // A stack Automation whose creation has failed may lack its functions. Its roles are no neighbour's.
+    const neighbours = hasAutomation ? {} : await readNeighbourFacts(wanted, identity);
     // After a denial, the pool's instance still refuses a new volume beside a former one.
     const keptVolumes = hasKeptVolumes(deployment.config)
       ? await findKeptVolumes(deployment, identity).catch(unlessDeniedOrGone)
       : undefined;
     const createsFoundation = wanted.some(({ id }, index) => id === "Foundation" && !found[index]);
     const former =
-      createsFoundation || cluster?.sealKeyArn
+      createsFoundation || deployment.config.cluster?.sealKeyArn
         ? await readFormerFacts(deployment.config, identity)
         : {};
-    return {
-      stacks,
-      facts: { ...(await readNeighbourFacts(wanted, identity)), ...former, keptVolumes },
-    };
-  }
-  try {
-    const config = await readConfig(name, identity);
-    return {
-      config,
-      stacks,
-      facts: config ? await readFacts(deployment, config, stacks, identity) : {},
-    };
+    return { stacks, facts: { ...neighbours, ...former, keptVolumes } };
   } catch (error) {
     // The deployed configuration may be from a later release, with settings that this release does not know.
     if (error instanceof ConfigError)

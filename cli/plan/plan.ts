@@ -15,7 +15,7 @@ import { judgeRebuild } from "./rebuild.ts";
 import { findDanglingReferences } from "./references.ts";
 import type { FactsWithRemains } from "./remains.ts";
 import { compareResources } from "./resources.ts";
-import { findRetained, needingImport, type Retained } from "./retained.ts";
+import { findRetained, findUnchecked, needingImport, type Retained } from "./retained.ts";
 import { findIneffectiveRotations } from "./rotations.ts";
 import { anotherDeployment, judgeQualifier } from "./rules/index.ts";
 import { compareSizes, warnOfUnreadSizes } from "./sizes.ts";
@@ -110,6 +110,7 @@ function compare(
       ...compareKeptPools(comparison),
       ...findFormerVolumes(after, stacks, facts),
       ...findIneffectiveRotations(after),
+      ...refuseBlindRebuild(deployed, wanted),
     ],
     comparison,
   );
@@ -174,6 +175,7 @@ function planWithoutDeployedConfig(
     ...compareQualifiers(stacks, wanted.config),
     ...judgeRebuild(wanted.config, stacks, facts),
     ...findIneffectiveRotations(wanted.config),
+    ...refuseBlindRebuild({ stacks, unread, facts }, wanted),
   );
   if (unread) {
     const effect = warning(
@@ -199,6 +201,14 @@ function planWithoutDeployedConfig(
     isNew: true,
     retained: needingImport(retained, stacks),
   };
+}
+
+/** A rebuild must not take an unread fact for "nothing was retained". A plan without an account deploys nothing. */
+function refuseBlindRebuild({ stacks, unread, facts }: Deployed, wanted: Revision): Change[] {
+  const isInAccount = unread || facts.remains || stacks.some(({ status }) => status);
+  return wanted.config.cluster?.sealKeyArn && isInAccount
+    ? findUnchecked(stacks, wanted.stacks, facts)
+    : [];
 }
 
 /** Without the deployed configuration, a template's bootstrap parameter still shows the qualifier. */

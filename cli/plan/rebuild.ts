@@ -90,17 +90,23 @@ function describeMissingData(config: Config, { secrets, snapshots }: Remains): s
       (product) => `a snapshot of ${TITLES[product]} in ${snapshotBucket(config)}`,
     ),
     ...rootCredentials(clusterSecrets(config.name)).flatMap(({ secret }) =>
-      secrets.includes(secret) ? [] : `the secret ${secret}`,
+      secrets.some(({ name }) => name === secret) ? [] : `the secret ${secret}`,
     ),
   ];
   if (missing.length === 0) return undefined;
   return `The rebuild lacks ${missing.join(", ")}. Bring that back. Or, to start empty, run drover destroy --delete-data and remove this setting.`;
 }
 
-/** A key that is newer than Vault's snapshot has not sealed it. A failed deployment can leave such a key. */
-function fittingKeys({ sealKeys, snapshots }: Remains): Remains["sealKeys"] {
+/** Leaves out the keys of failed deployments: those newer than Vault's snapshot, and those replaced before the first start. */
+function fittingKeys({ sealKeys, snapshots, secrets }: Remains): Remains["sealKeys"] {
   const vault = snapshots.find(({ product }) => product === "vault");
-  return sealKeys.filter(({ createdAt }) => !vault || createdAt <= vault.at);
+  const keys = sealKeys.filter(({ createdAt }) => !vault || createdAt <= vault.at);
+  const beforeFirstStart = keys.filter(
+    (key) =>
+      secrets.length > 0 &&
+      secrets.every(({ createdAt }) => createdAt && key.createdAt <= createdAt),
+  );
+  return keys.filter((key) => !beforeFirstStart.some(({ createdAt }) => createdAt > key.createdAt));
 }
 
 function suggestKey(remains: Remains): string {

@@ -21,8 +21,8 @@ export interface FactsWithRemains extends Facts {
 /** What a destroyed cluster of the same name has left in the account. */
 export interface Remains {
   readonly sealKeys: readonly SealKey[];
-  /** The names of the root credentials' secrets that exist. */
-  readonly secrets: readonly string[];
+  /** The root credentials' secrets that exist. */
+  readonly secrets: readonly { readonly name: string; readonly createdAt: Date | undefined }[];
   /** The newest snapshot of each product that has one. */
   readonly snapshots: readonly Snapshot[];
   /** The ARNs of the account's OIDC providers. Read only for a rebuild with logins. */
@@ -72,13 +72,13 @@ async function findSealKeys(
   return keys;
 }
 
-async function findSecrets({ name }: Config, identity: Identity): Promise<string[]> {
+async function findSecrets({ name }: Config, identity: Identity): Promise<Remains["secrets"]> {
   const client = new SecretsManagerClient(identity);
   const reads = rootCredentials(clusterSecrets(name)).map(async ({ secret }) => {
     const found = await client
       .send(new DescribeSecretCommand({ SecretId: secret }))
       .catch(unlessGone);
-    return found && !found.DeletedDate ? [secret] : [];
+    return found && !found.DeletedDate ? [{ name: secret, createdAt: found.CreatedDate }] : [];
   });
   return (await Promise.all(reads)).flat();
 }

@@ -113,3 +113,22 @@ function nameOf(resource: Resource, { key }: Importable, stackArn: string | unde
   const prefix = property(resource, `${key}.Fn::Join.1.0`);
   return prefix ? `${prefix}${stackArn?.split("/").at(-1)}` : property(resource, key);
 }
+
+/** The new resources that could have a retained predecessor which was not looked for. They have no name that would collide. */
+export function findUnchecked(
+  before: readonly StackTemplate[],
+  after: readonly StackTemplate[],
+  { tagged, keptVolumes }: Pick<Facts, "tagged" | "keptVolumes">,
+): Change[] {
+  return after.flatMap(({ id: stack, resources }) =>
+    Object.entries(resources).flatMap(([logicalId, { Type }]) => {
+      const isUnchecked =
+        Type === "AWS::EC2::Volume" ? !keptVolumes : IMPORTABLE[Type]?.isSingle && !tagged;
+      if (!isUnchecked || before.find(({ id }) => id === stack)?.resources[logicalId]) return [];
+      const effect = refused(
+        `Drover can't see whether the former cluster has left its ${STATEFUL[Type]?.noun}, and a new one would be empty. Use credentials that may read the deployment and its tags.`,
+      );
+      return { path: `${stack}/${logicalId}`, edit: "created", ...effect };
+    }),
+  );
+}

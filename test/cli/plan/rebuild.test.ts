@@ -9,6 +9,7 @@ const [SEAL, CA, LATER, FOREIGN] = ["seal", "ca", "later", "foreign"].map((id) =
   arnOf("kms", `key/${id}`),
 );
 const ELSEWHERE = SEAL.replace("123456789012", "210987654321");
+const EARLIER = arnOf("kms", "key/earlier");
 const FILES = arnOf("elasticfilesystem", "file-system/fs-1");
 const sealKey = (name: string, created: string) => ({
   Description: `Unseals Vault and encrypts Nomad's keyring in ${name}: without it their data is lost`,
@@ -17,6 +18,7 @@ const sealKey = (name: string, created: string) => ({
 const KEYS = {
   [SEAL]: sealKey("shop", "2026-01-01"),
   [ELSEWHERE]: sealKey("shop", "2026-01-01"),
+  [EARLIER]: sealKey("shop", "2025-12-31"),
   [LATER]: sealKey("shop", "2026-03-01"),
   [FOREIGN]: sealKey("shop-2", "2026-01-01"),
   [CA]: { ...sealKey("shop", "2026-01-01"), Description: "Signs the certificates" },
@@ -38,6 +40,7 @@ const retained = (type: string, Properties = {}) => ({
 });
 const STACKS = [
   stack("Foundation"),
+  stack("Automation"),
   stack("Backup", { Bucket: retained("S3::Bucket", { BucketName: "snapshots" }) }),
   stack("Platform", {
     Files: retained("EFS::FileSystem"),
@@ -69,7 +72,9 @@ async function plan(
     DescribeKey: ({ KeyId }) =>
       KEYS[KeyId] ? { KeyMetadata: { ...KEYS[KeyId], KeyState } } : fail("NotFoundException"),
     DescribeSecret: ({ SecretId }) =>
-      lacks.test(SecretId) ? fail("ResourceNotFoundException") : {},
+      lacks.test(SecretId)
+        ? fail("ResourceNotFoundException")
+        : { CreatedDate: new Date("2026-01-02") },
     ListObjectVersions: ({ Prefix: Key }) => ({
       Versions: lacks.test(Key)
         ? []
@@ -147,6 +152,31 @@ describe("a rebuild", () => {
     ]);
   });
 
+  it("whose stack Automation has failed before its functions still imports", async () => {
+    const { retained } = await plan(REBUILD, {
+      DescribeStacks: ({ StackName }) =>
+        StackName === "Automation" ? { Stacks: [{ StackStatus: "CREATE_FAILED" }] } : {},
+      GetTemplate: () => ({ TemplateBody: "Resources: {}" }),
+      GetFunction: () => fail("ResourceNotFoundException"),
+    });
+    expect(retained).toMatchObject([{ logicalId: "Files" }, { logicalId: "Logs" }]);
+  });
+
+  it("creates no file system or volume unless it has looked for the retained one", () => {
+    const config = shop(set(REBUILD));
+    const stacks = [...STACKS, stack("Pools", { Disk: retained("EC2::Volume", { Tags: [] }) })];
+    const refusals = (deployed) =>
+      makePlan({ stacks: [], facts: {}, ...deployed }, { config, stacks }).changes.flatMap(
+        ({ verdict, path }) => (verdict === "refused" ? path : []),
+      );
+    const begun = { config, stacks: [{ ...stack("Foundation"), status: "CREATE_COMPLETE" }] };
+    expect(refusals({ unread: "denied" })).toEqual(["Platform/Files", "Pools/Disk"]);
+    expect(refusals({ ...begun, facts: { keptVolumes: [] } })).toEqual(["Platform/Files"]);
+    expect(refusals({ ...begun, facts: { tagged: [] } })).toEqual(["Pools/Disk"]);
+    expect(refusals({ unread: "denied", stacks })).toEqual([]);
+    expect(refusals({})).toEqual([]);
+  });
+
   it("that was interrupted after Automation still imports into its new stacks", () => {
     const config = shop(set(REBUILD));
     const deployed = { config, stacks: [stack("Foundation")], facts: { tagged: [FILES] } };
@@ -155,7 +185,7 @@ describe("a rebuild", () => {
     ]);
   });
 
-  it.each([CA, FOREIGN, LATER, `${SEAL}0`, ELSEWHERE])(
+  it.each([CA, FOREIGN, EARLIER, LATER, `${SEAL}0`, ELSEWHERE])(
     "refuses the key %s, and names the right one",
     async (arn) => {
       expect((await plan({ "cluster.sealKeyArn": arn })).changes).toEqual(
