@@ -256,13 +256,18 @@ function rowOf({ at, product, bytes }: Snapshot, now: Date): string[] {
   return [formatTime(at), formatDuration(secondsBetween(at, now)), TITLES[product], size];
 }
 
+/** first-start writes the same record every minute, and a repeated command would save all disks again. */
+const MAX_WRITE_ATTEMPTS = 5;
+
 /** Stores the restore point, from which first-start selects the snapshots for the new servers. */
 async function storeRestorePoint(
   { documents, table }: TableConnection,
   chosen: { notAfter: Date; askedAt: Date },
 ): Promise<void> {
   const records = createFirstStartRecord(documents, table);
-  if (await records.put({ version: 0, ...(await records.get("first-start")), chosen })) return;
+  for (let attempt = 0; attempt < MAX_WRITE_ATTEMPTS; attempt++) {
+    if (await records.put({ version: 0, ...(await records.get("first-start")), chosen })) return;
+  }
   throw new UserError(
     "no server was terminated, since Drover updated the restore's record at the same moment: run the command again",
   );

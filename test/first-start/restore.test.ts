@@ -377,6 +377,20 @@ describe("drover restore", () => {
     expect(start.record?.chosen).toBeUndefined();
   });
 
+  test("goes on if first-start writes its record at the same moment", async () => {
+    const { drover, states, start } = await withHistory();
+    const { documents } = start.wiring;
+    const send = documents.send.bind(documents);
+    let writes = 0;
+    vi.spyOn(documents, "send").mockImplementation(async (command) => {
+      if (command.input.Item?.chosen && ++writes === 1) await start.look();
+      return send(command);
+    });
+    await drover({ replaceServers: true });
+    expect([writes, states()]).toEqual([2, ["shutting-down", "running"]]);
+    expect(start.record?.chosen).toBeDefined();
+  });
+
   test("gives older servers only the snapshots from before the upgrade, and so does the restore", async () => {
     const { drover, states, start, servers } = await withHistory();
     storeServerVersions(start.table, { vault: "1.21.4" });
