@@ -86,6 +86,8 @@ export interface Edit extends Comparison {
   readonly to: unknown;
   /** The name of the list entry that contains the field, such as a pool or a team. */
   readonly entry: string;
+  /** Whether that entry is new. Then `from` is the field's default, and `before` lacks the entry. */
+  readonly isNewEntry?: boolean;
 }
 
 /** @returns undefined if the edit changes nothing, such as a default that is now written out. */

@@ -1,47 +1,73 @@
 import { isDeepStrictEqual } from "node:util";
 import type { Config } from "../../core/contracts/config/index.ts";
-import { type Change, type Comparison, type Rules, warning } from "./change.ts";
+import { type Change, type Comparison, type Edit, type Rules, warning, worstOf } from "./change.ts";
+import { DEFAULTS } from "./rules/defaults.ts";
 import { RULES } from "./rules/index.ts";
 import { describeValues } from "./values.ts";
 
 const NO_RULE = warning("Drover has no rule for this change, so its effect is unknown.");
 
+/** An edit at a `path` such as `cluster.pools.db.maxSize`, whose rule has the `pattern` `cluster.pools.*.maxSize`. */
+interface Field extends Edit {
+  readonly path: string;
+  readonly pattern: string;
+}
+
 /** The fields in which two configurations differ, each with the verdict of its own rule. */
 export function compareFields(comparison: Comparison, rules: Rules = RULES): Change[] {
-  const compare = (
-    pattern: string,
-    path: string,
-    from: unknown,
-    to: unknown,
-    entry: string,
-  ): Change[] => {
-    if (isDeepStrictEqual(from, to)) return [];
-    const hasEntries = childPath(pattern, "*") in rules;
-    // Compare field by field if the section exists on both sides. A list always qualifies: a missing one counts as
-    // empty.
-    const comparesChildren =
-      hasRulesBelow(pattern, rules) && (hasEntries || (from !== undefined && to !== undefined));
-    const rule = comparesChildren ? undefined : (rules[pattern] ?? NO_RULE);
-    const effect = typeof rule === "function" ? rule({ ...comparison, from, to, entry }) : rule;
-    const sectionChanges = effect ? [{ path, ...describeValues(path, from, to), ...effect }] : [];
-    // The parts of `platform` get their own verdicts even when the whole section is added or removed.
-    if (!comparesChildren && pattern !== "platform") return sectionChanges;
-    const [old, wanted] = [entriesOf(from), entriesOf(to)];
-    const inner = [...new Set([...wanted.keys(), ...old.keys()])].flatMap((key) =>
-      compare(
-        childPath(pattern, hasEntries ? "*" : key),
-        childPath(path, key),
-        old.get(key),
-        wanted.get(key),
-        hasEntries ? key : entry,
-      ),
-    );
-    return [
-      ...sectionChanges,
-      ...inner.filter(({ verdict }) => comparesChildren || verdict !== "safe"),
-    ];
+  const [from, to] = [asWritten(comparison.before), asWritten(comparison.after)];
+  return compare({ ...comparison, from, to, entry: "", path: "", pattern: "" }, rules);
+}
+
+function compare(field: Field, rules: Rules): Change[] {
+  const { path, pattern, from, to } = field;
+  if (isDeepStrictEqual(from, to)) return [];
+  // A missing list counts as empty.
+  const isOnBothSides = hasEntries(pattern, rules) || (from !== undefined && to !== undefined);
+  if (isOnBothSides && hasRulesBelow(pattern, rules)) return compareChildren(field, rules);
+  const rule = rules[pattern] ?? NO_RULE;
+  const effect = typeof rule === "function" ? rule(field) : rule;
+  if (!effect) return [];
+  const change = { path, ...describeValues(path, from, to), ...effect };
+  // The parts of `platform` get their own verdicts even when the whole section is added or removed.
+  if (pattern === "platform") return [change, ...compareChildren(field, rules).filter(isRisk)];
+  return [from === undefined ? withRisksOfSettings(change, field, rules) : change];
+}
+
+function compareChildren(section: Field, rules: Rules): Change[] {
+  const isList = hasEntries(section.pattern, rules);
+  const [old, wanted] = [entriesOf(section.from), entriesOf(section.to)];
+  return [...new Set([...wanted.keys(), ...old.keys()])].flatMap((key) => {
+    const child = {
+      path: childPath(section.path, key),
+      pattern: childPath(section.pattern, isList ? "*" : key),
+      from: old.get(key),
+      to: wanted.get(key),
+      entry: isList ? key : section.entry,
+    };
+    return compare({ ...section, ...child }, rules);
+  });
+}
+
+/** Judges a new entry's settings as edits from their defaults. The entry stays one change, which one `--confirm` accepts. */
+function withRisksOfSettings(added: Change, field: Field, rules: Rules): Change {
+  const from = DEFAULTS[field.pattern]?.(Object(field.to));
+  if (!from) return added;
+  const risks = compareChildren({ ...field, from, isNewEntry: true }, rules).filter(isRisk);
+  const texts = risks.map(({ path, effect }) => `${path.slice(added.path.length + 1)}: ${effect}`);
+  return {
+    ...added,
+    verdict: worstOf([added, ...risks]),
+    effect: [added.effect, ...texts].join(" "),
   };
-  return compare("", "", asWritten(comparison.before), asWritten(comparison.after), "");
+}
+
+function isRisk({ verdict }: Change): boolean {
+  return verdict !== "safe";
+}
+
+function hasEntries(pattern: string, rules: Rules): boolean {
+  return childPath(pattern, "*") in rules;
 }
 
 function hasRulesBelow(pattern: string, rules: Rules): boolean {

@@ -52,20 +52,13 @@ export function judgeMoreHealing(edit: Edit): Effect {
   );
 }
 
-/** The effect of adding an existing Auto Scaling group to Drover. */
+/** The effect of adding an existing Auto Scaling group to Drover, which heals its nodes by default. */
 export function judgeAddedGroup(edit: Edit): Effect {
-  const { prefix, keepTerminateHook } = groupOf(edit) ?? {};
+  const { prefix } = groupOf(edit) ?? {};
+  const healing = judgeMoreHealing(edit);
+  if (!prefix) return healing;
   const reach = `Drover manages every group whose name begins with ${prefix}, also later ones, and its functions may terminate their instances.`;
-  const effects = [
-    ...(prefix ? [warning(reach)] : []),
-    ...(keepTerminateHook ? [judgeKeptHook(edit)] : []),
-    judgeMoreHealing(edit),
-    judgeMoreShrinking(edit),
-    ...(groupOf(edit)?.patching ? [judgeMorePatching(edit)] : []),
-  ].filter(({ verdict }) => verdict !== "safe");
-  return effects.length > 0
-    ? warning(effects.map(({ effect }) => effect).join(" "))
-    : APPLIES_AT_ONCE;
+  return warning(healing.verdict === "safe" ? reach : `${reach} ${healing.effect}`);
 }
 
 /** The effect of removing an entry from `groups`. */

@@ -29,7 +29,7 @@ const NOTIFICATIONS_STOP = warning("The old destination gets no more notificatio
 
 /**
  * The rule of every field of the configuration. `*` stands for an entry of a list or a map. The rule of a section judges only
- * the section's addition or removal.
+ * the section's addition or removal. The fields of a new entry are compared with defaults.ts.
  *
  * A new field needs a line in the table of its section, usually with a rule from kinds.ts. Until then, a change of the field
  * is a warning, and test/cli/plan/rules.test.ts fails.

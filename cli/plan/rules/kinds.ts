@@ -27,6 +27,11 @@ export function together(fields: string, rule: Effect | Rule): Rule {
   return Object.assign(judge, { fields: fields.split(/\s+/) });
 }
 
+/** A warning about new machines, with advice for the running ones, of which a new pool has none. */
+export function warningWithRoll(risk: string, advice: string): Rule {
+  return ({ isNewEntry }) => warning(isNewEntry ? risk : `${risk} ${advice}`);
+}
+
 /** For a value or a section whose removal is a risk. */
 export function ifRemoved(removed: Effect, otherwise = ADDED): Rule {
   return ({ to }) => (to === undefined ? removed : otherwise);

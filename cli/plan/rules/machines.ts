@@ -1,15 +1,17 @@
 import { architectureOf, type Pool } from "../../../core/contracts/config/pools.ts";
 import { DEFAULT_SETUP_SECONDS } from "../../../core/contracts/config/setup.ts";
 import { type Rules, warning } from "../change.ts";
-import { AFTER_ROLL, each, ifLower, ifRemoved, ifReplaced } from "./kinds.ts";
+import { AFTER_ROLL, each, ifLower, ifReplaced, warningWithRoll } from "./kinds.ts";
 
 type Machines = Pick<Pool, "attributes" | "instanceTypes">;
 
-const OWN_IMAGE = warning(
-  "New machines start from the parameter's AMI at once, and whoever writes the parameter gets root access to them. Try it with --roll.",
+const OWN_IMAGE = warningWithRoll(
+  "New machines start from the parameter's AMI at once, and whoever writes the parameter gets root access to them.",
+  "Try it with --roll.",
 );
-const NEW_SCRIPT = warning(
-  "New machines run the script as root. If it fails, no machine can be added or replaced. Try it with --roll.",
+const NEW_SCRIPT = warningWithRoll(
+  "New machines run the script as root. If it fails, no machine can be added or replaced.",
+  "Try it with --roll.",
 );
 
 /** The fields that servers and pools have in common. */
@@ -22,12 +24,14 @@ export const MACHINES: Rules = {
     AFTER_ROLL,
     warning("The AMI is pinned: deployments and patching no longer update it."),
   ),
-  image: ifRemoved(warning("New machines lack what your image provides."), OWN_IMAGE),
+  image: (edit) =>
+    edit.to ? OWN_IMAGE(edit) : warning("New machines lack what your image provides."),
   "image.parameter": OWN_IMAGE,
   "image.owners": warning(
     "Deployments and patching accept only the AMIs of these accounts, which get root access to new machines.",
   ),
-  setup: ifRemoved(warning("New machines lack what the script installs."), NEW_SCRIPT),
+  setup: (edit) =>
+    edit.to ? NEW_SCRIPT(edit) : warning("New machines lack what the script installs."),
   ...each("setup.script setup.scriptFile", NEW_SCRIPT),
   "setup.timeoutSeconds": ({ from = DEFAULT_SETUP_SECONDS, to = DEFAULT_SETUP_SECONDS }) => {
     if (from === to) return undefined;

@@ -26,6 +26,7 @@ import {
   ifLower,
   together,
   under,
+  warningWithRoll,
   ZONAL_SHIFT,
 } from "./kinds.ts";
 import {
@@ -35,13 +36,18 @@ import {
   MACHINES,
 } from "./machines.ts";
 import { POLICIES, SHORTER_DRAIN } from "./policies.ts";
-import { judgeVolumes, judgeZone, sharedNameRisk } from "./volumes.ts";
+import { judgeVolumes, judgeVolumesOfNewPool, judgeZone, sharedNameRisk } from "./volumes.ts";
 
 const NO_TERMINATION = safe("Auto Scaling terminates no instance for this change.");
 const SMALLER =
   " New machines can be smaller, or lack hardware that the old ones have, so a job may fit on none.";
-const ROOT_ACCESS = " Whoever may submit a job to this pool gets root access to its machines.";
-const SHARED_POLICIES = " Whoever may submit a job to this pool can use its IAM policies.";
+const ROOT_ACCESS = warning(
+  "Whoever may submit a job to this pool gets root access to its machines.",
+);
+const MORE_CONNECTIONS = warningWithRoll(
+  "New machines also accept what these security groups allow.",
+  "Running machines need a roll.",
+);
 const OFFERS_LESS = warning("Jobs that depend on the old value can't be placed on new machines.");
 
 const addedOrRemoved: Rule = (edit) => {
@@ -62,12 +68,11 @@ const addedOrRemoved: Rule = (edit) => {
   return (loss || !targets ? confirm : warning)(drain + loss);
 };
 
-/** A new pool has no data to lose. Its risks come from the existing jobs of its Nomad node pool, which can be placed on it. */
+/** The risks of a new pool for the existing jobs of its Nomad node pool, which can be placed on it. */
 function judgeAddedPool(pool: Pool, edit: Edit): Effect {
   const { before, after } = edit;
   const peers = replacementsOf(pool, before);
   const replaced = peers.filter(({ name }) => !poolNamed(after, name));
-  const { drivers, smokeJob } = pool.join;
   const risks = new Set([
     ...peers.map((peer) => architectureChangeWarning(peer, pool)),
     ...replaced.map((peer) => (isAsLarge(peer, pool) ? "" : SMALLER)),
@@ -76,11 +81,6 @@ function judgeAddedPool(pool: Pool, edit: Edit): Effect {
         ? ""
         : ` It lacks a node class, datacenter, meta value, host network, volume or Docker option of ${peer.name}, which jobs may need.`,
     ),
-    pool.docker.privileged || pool.docker.hostPaths ? ROOT_ACCESS : "",
-    pool.policyArns?.length ? SHARED_POLICIES : "",
-    pool.setup || pool.image
-      ? " Whoever writes its setup script or its image's parameter gets root access to its machines."
-      : "",
     ...peers.map(
       (peer) =>
         dropped(additionsOf(peer), additionsOf(pool)) &&
@@ -89,12 +89,6 @@ function judgeAddedPool(pool: Pool, edit: Edit): Effect {
     keptVolumesOf(pool).length > 0 &&
     replacementsOf(pool, after).some((each) => keptVolumesOf(each).length === 0)
       ? " It shares its node pool, so other jobs can take the capacity that the job on its kept volume needs: leave out `nodePool`."
-      : "",
-    dropped(drivers, ["docker"]) &&
-      ` Its instances join only if these task drivers are healthy: ${dropped(drivers, ["docker"])}.`,
-    smokeJob ? ` Its instances join only if the job ${smokeJob.id} succeeds.` : "",
-    pool.disruption.rules.some(({ leaveData, leavePaths }) => leaveData || leavePaths)
-      ? " Its disruption rules allow local data to be deleted."
       : "",
   ]);
   const text = [...risks].join("");
@@ -140,13 +134,14 @@ const spotPercent = ofPool((old, _pool, edit) =>
       ),
 );
 
-const scaling = ofPool((old, pool) => {
-  if (!pool.scaling) return warning("The pool no longer grows with its load.");
-  const { metric, targetPercent = 0 } = old.scaling ?? {};
+const scaling: Rule = ({ before, after, entry }) => {
+  const [old, pool] = [poolNamed(before, entry), poolNamed(after, entry)];
+  if (!pool?.scaling) return warning("The pool no longer grows with its load.");
+  const { metric, targetPercent = 0 } = old?.scaling ?? {};
   return metric === pool.scaling.metric && pool.scaling.targetPercent < targetPercent
     ? NO_TERMINATION
-    : judgeScaleIn(old);
-});
+    : judgeScaleIn(old ?? pool);
+};
 
 const minSize = ofPool((old, pool, edit) => {
   if (pool.minSize > old.minSize) return NO_TERMINATION;
@@ -201,28 +196,29 @@ export const POOLS: Rules = {
     zonalShift: ZONAL_SHIFT,
     policyArns: ifDropped(
       (arns) => warning(`Running machines lose the permissions of ${arns} at once.`),
-      warning(SHARED_POLICIES.trim()),
+      warning("Whoever may submit a job to this pool can use its IAM policies."),
     ),
-    securityGroupIds: ifDropped(
-      (ids) => warning(`New machines lose the connections that ${ids} allows.`),
-      warning(
-        "New machines also accept what these security groups allow. Running machines need a roll.",
-      ),
-    ),
+    securityGroupIds: (edit) => {
+      const ids = dropped(edit.from, edit.to);
+      return ids
+        ? warning(`New machines lose the connections that ${ids} allows.`)
+        : MORE_CONNECTIONS(edit);
+    },
     instanceTypes: machines,
     attributes: together("architecture cpus memoryGigabytes", machines),
     volumes: together(
       "name gigabytes ephemeral keep path fromSnapshot backupDays backupHours iops throughput",
-      ofPool(judgeVolumes),
+      (edit) =>
+        edit.isNewEntry
+          ? judgeVolumesOfNewPool(edit.to as Pool["volumes"], edit)
+          : ofPool(judgeVolumes)(edit),
     ),
     zone: ofPool(judgeZone),
     ...each(
       "nodeClass meta hostNetworks",
       ifDropped(() => OFFERS_LESS, AFTER_ROLL),
     ),
-    ...each("docker.privileged docker.hostPaths", ({ to }) =>
-      to ? warning(ROOT_ACCESS.trim()) : OFFERS_LESS,
-    ),
+    ...each("docker.privileged docker.hostPaths", ({ to }) => (to ? ROOT_ACCESS : OFFERS_LESS)),
     // No verdict on a mismatch here: versions.ts refuses a version that the pool does not install.
     "join.nomadVersion": ({ after, to }) =>
       !to || isVersion(after.cluster?.software?.nomad?.version, String(to))
@@ -231,7 +227,7 @@ export const POOLS: Rules = {
   }),
 };
 
-/** A rule for a field of a pool that both configurations have. */
+/** A rule for a field of a pool that both configurations have. It protects machines and data, of which a new pool has none. */
 function ofPool(judge: (old: Pool, pool: Pool, edit: Edit) => Effect | undefined): Rule {
   return (edit) => {
     const [old, pool] = [poolNamed(edit.before, edit.entry), poolNamed(edit.after, edit.entry)];

@@ -23,11 +23,21 @@ const STAYS_IN_AWS = "stays in AWS with its data, gets no more backups, and stil
 
 /** What an edit of a pool's `volumes` does to the data. */
 export function judgeVolumes(old: Pool, pool: Pool, comparison: Comparison): Effect {
-  const effects = [
+  return combine([
     ...judgeInstanceVolumes(old, pool),
     ...keptVolumesOf(old).flatMap((volume) => judgeKeptVolume(volume, pool, comparison)),
     ...keptVolumesOf(pool).flatMap((volume) => judgeNewKeptVolume(old, pool, volume, comparison)),
-  ];
+  ]);
+}
+
+/** A new pool has no data to lose, so only the backups of its kept volumes can be a risk. */
+export function judgeVolumesOfNewPool(volumes: Pool["volumes"], comparison: Comparison): Effect {
+  return combine(
+    keptVolumesOf({ volumes }).flatMap((volume) => judgeFirstBackups(volume, comparison)),
+  );
+}
+
+function combine(effects: readonly Effect[]): Effect {
   const effect = effects.map((each) => each.effect).join(" ");
   return effects.length > 0 ? { verdict: worstOf(effects), effect } : safe("No volume changes.");
 }
@@ -112,7 +122,10 @@ function judgeKeptVolume(old: Volume, pool: Pool, comparison: Comparison): Effec
   const anyPool = { name: "" };
   if (keptVolumeKey(anyPool, old) !== keptVolumeKey(anyPool, volume)) {
     const next = `With the next replacement of the node, its jobs start on ${describeVolume(pool, volume, comparison)}`;
-    return [confirm(`${next}. The current volume ${STAYS_IN_AWS}.`)];
+    return [
+      confirm(`${next}. The current volume ${STAYS_IN_AWS}.`),
+      ...judgeBackups(old, volume, comparison),
+    ];
   }
   const rates = (["iops", "throughput"] as const).filter((rate) => volume[rate] !== old[rate]);
   return [
@@ -160,6 +173,11 @@ function judgeBackups(old: Volume, volume: Volume, { after }: Comparison): Effec
   ].filter((each) => each !== false);
 }
 
+function judgeFirstBackups(volume: Volume, comparison: Comparison): Effect[] {
+  const { backupDays, backupHours, ...withDefaults } = volume;
+  return judgeBackups(withDefaults, volume, comparison);
+}
+
 function judgeNewKeptVolume(
   old: Pool,
   pool: Pool,
@@ -172,5 +190,5 @@ function judgeNewKeptVolume(
   const risk = present
     ? " The data of the current volume of that name is not copied."
     : sharedNameRisk(pool, [volume], comparison);
-  return [(risk ? confirm : warning)(text + risk)];
+  return [(risk ? confirm : warning)(text + risk), ...judgeFirstBackups(volume, comparison)];
 }

@@ -76,7 +76,7 @@ const Pipeline = z.strictObject({
 });
 export type Pipeline = z.infer<typeof Pipeline>;
 
-const Team = z.strictObject({
+export const Team = z.strictObject({
   name: z
     .string()
     .regex(/^[a-z][a-z0-9-]{0,30}$/, "must be lower case letters, digits and hyphens, at most 31")
