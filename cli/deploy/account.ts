@@ -116,6 +116,9 @@ const STANDARD_FAMILIES = /^(?!dl|hpc|inf|mac|trn)[acdhimrtz]/;
 
 type Machines = Pick<Pool, "instanceTypes" | "attributes" | "minSize" | "spotPercent">;
 
+/** What one instance of a group counts against `VCPU_QUOTAS`, with its smallest and its largest type. */
+type Vcpus = Readonly<Record<"min" | "max", number>>;
+
 async function checkVcpus({ servers, pools }: ClusterConfig, region: string): Promise<Obstacle[]> {
   const all: readonly Machines[] = [
     { instanceTypes: [servers.instanceType], minSize: servers.count, spotPercent: 0 },
@@ -129,41 +132,57 @@ async function checkVcpus({ servers, pools }: ClusterConfig, region: string): Pr
     const isSpot = market === "Spot";
     const using = groups.filter(({ spotPercent }) => spotPercent !== (isSpot ? 0 : 100));
     if (using.length === 0) continue;
-    let toStart = 0;
-    for (const { minSize, spotPercent, vcpus } of using) {
-      // Auto Scaling rounds in favour of On-Demand.
-      const spot = Math.floor((minSize * spotPercent) / 100);
-      toStart += (isSpot ? spot : minSize - spot) * vcpus;
-    }
-    const needed = toStart + Math.max(...using.map(({ vcpus }) => vcpus));
+    const { toStart, toReplace } = countVcpus(using, isSpot, "min");
+    const needed = countVcpus(using, isSpot, "max").toReplace;
     const command = new GetServiceQuotaCommand({ ServiceCode: "ec2", QuotaCode: code });
     const response = await attempt((options) =>
       new ServiceQuotasClient({ region }).send(command, options),
     );
     const quota = response?.Quota?.Value ?? needed;
     if (quota >= needed) continue;
-    const text = `EC2's quota of ${market} vCPUs is ${quota}. The cluster needs ${toStart} to start, and ${needed} to add or replace an instance.`;
+    const text = `EC2's quota of ${market} vCPUs is ${quota}. The cluster needs ${toStart} to start, and ${toReplace} to add or replace an instance.`;
+    const largest =
+      needed > toReplace ? ` If its groups launch their largest types, it needs ${needed}.` : "";
     shortages.push({
-      text: `${text} ${howToRaise(region, "ec2", code, 2 * needed)}`,
+      text: `${text}${largest} ${howToRaise(region, "ec2", code, 2 * needed)}`,
+      // A group can fall back to its smallest type.
       isFatal: quota < toStart,
     });
   }
   return shortages;
 }
 
-/** The fewest vCPUs that one instance of the group counts against `VCPU_QUOTAS`; 0 if unknown. */
+function countVcpus(
+  groups: readonly (Machines & { readonly vcpus: Vcpus })[],
+  isSpot: boolean,
+  size: keyof Vcpus,
+): { toStart: number; toReplace: number } {
+  let toStart = 0;
+  for (const { minSize, spotPercent, vcpus } of groups) {
+    // Auto Scaling rounds in favour of On-Demand.
+    const spot = Math.floor((minSize * spotPercent) / 100);
+    toStart += (isSpot ? spot : minSize - spot) * vcpus[size];
+  }
+  return { toStart, toReplace: toStart + Math.max(...groups.map(({ vcpus }) => vcpus[size])) };
+}
+
+/** A type counts as 0 if it can't be read, or has a quota of its own. */
 async function readVcpus(
   { attributes, instanceTypes = [] }: Machines,
   region: string,
-): Promise<number> {
-  if (attributes) return attributes.cpus[0] ?? 0;
-  if (!instanceTypes.every((type) => STANDARD_FAMILIES.test(type))) return 0;
-  const command = new DescribeInstanceTypesCommand({
-    InstanceTypes: instanceTypes as _InstanceType[],
-  });
+): Promise<Vcpus> {
+  if (attributes) return rangeOf(attributes.cpus);
+  const standard = instanceTypes.filter((type) => STANDARD_FAMILIES.test(type));
+  if (standard.length === 0) return rangeOf([0]);
+  const command = new DescribeInstanceTypesCommand({ InstanceTypes: standard as _InstanceType[] });
   const response = await attempt((options) => new EC2Client({ region }).send(command, options));
   const counts = response?.InstanceTypes?.map(({ VCpuInfo }) => VCpuInfo?.DefaultVCpus ?? 0) ?? [];
-  return counts.length > 0 ? Math.min(...counts) : 0;
+  const isEachCounted = counts.length > 0 && standard.length === instanceTypes.length;
+  return rangeOf(isEachCounted ? counts : [0, ...counts]);
+}
+
+function rangeOf(counts: readonly number[]): Vcpus {
+  return { min: Math.min(...counts), max: Math.max(...counts) };
 }
 
 function howToRaise(region: string, service: string, code: string, value: number): string {

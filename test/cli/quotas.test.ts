@@ -7,7 +7,7 @@ import { checkQuotas, createServiceLinkedRole } from "../../cli/deploy/account.t
 import { readConfigFile } from "../../core/contracts/config/file.ts";
 import { REPOSITORY } from "../helpers/samples.ts";
 
-const [small, production, attach] = ["small", "production", "attach"].map((name) =>
+const [small, production, attach, drill] = ["small", "production", "attach", "drill"].map((name) =>
   readConfigFile(`${REPOSITORY}/examples/${name}.yaml`),
 );
 const withPool = (pool) => ({
@@ -19,13 +19,19 @@ const mapping = {
   Properties: { ScalingConfig: { MaximumConcurrency: 9 } },
 };
 
+/** Graviton's `medium` has one vCPU, except in the burstable family. */
+const vcpusOf = (type: string) => (/^[cmr]\dg\w*\.medium$/.test(type) ? 1 : 2);
+const MIXED = withPool({ instanceTypes: ["t4g.medium", "m6g.medium"], minSize: 2 });
+
 /** A quota that is left out is denied. @returns the warnings and the error. */
 async function check(config, { onDemand, spot, lambda }): Promise<string> {
   const orDenied = (value, answer) =>
     value === undefined ? Promise.reject(new Error("denied")) : Promise.resolve(answer);
-  vi.spyOn(EC2Client.prototype, "send").mockResolvedValue({
-    InstanceTypes: [{ VCpuInfo: { DefaultVCpus: 2 } }],
-  });
+  vi.spyOn(EC2Client.prototype, "send").mockImplementation(async ({ input }) => ({
+    InstanceTypes: input.InstanceTypes.map((type) => ({
+      VCpuInfo: { DefaultVCpus: vcpusOf(type) },
+    })),
+  }));
   vi.spyOn(LambdaClient.prototype, "send").mockImplementation(() =>
     orDenied(lambda, { AccountLimit: { UnreservedConcurrentExecutions: lambda } }),
   );
@@ -53,6 +59,18 @@ it.each([
   ],
   [{ onDemand: 4 }, /^$/, withPool({ instanceTypes: ["inf2.xlarge"] })],
   [{ onDemand: 0, lambda: 10 }, /^warning: Lambda.* is 10, and Drover may need 18.*\n.*$/, attach],
+  // The quotas of a new account.
+  [{ onDemand: 5, spot: 5 }, /^$/, drill],
+  [{ onDemand: 3 }, /^error: .* 4 to start/, MIXED],
+  [{ onDemand: 4 }, /^warning: .* 4 to start/, MIXED],
+  [{ onDemand: 7 }, /^warning: .*largest types, it needs 8/, MIXED],
+  [{ onDemand: 8 }, /^$/, MIXED],
+  [{ spot: 4 }, /^warning: .*largest types, it needs 8/, production],
+  [
+    { onDemand: 4 },
+    /^warning: .* 2 to start.*needs 6/,
+    withPool({ instanceTypes: ["inf2.xlarge", "m7i.large"] }),
+  ],
   [{}, /^$/, production],
 ])("with the quotas %j it says %s", async (quotas, expected, config) => {
   expect(await check(config, quotas)).toMatch(expected);
