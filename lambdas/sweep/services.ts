@@ -3,7 +3,7 @@ import { SERVICES_VALID_SECONDS, type ServiceList } from "../../core/contracts/s
 import type { ShortService, SweepMemory } from "../../core/contracts/stored/sweep-item.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { PortError } from "../../core/engine/ports/index.ts";
-import { describeUnreadChecks, outagesOf } from "../../core/services/outages.ts";
+import { describeUnreadChecks, outagesOf, storedClocks } from "../../core/services/outages.ts";
 import type { SweepPorts } from "./ports.ts";
 import type { Survey } from "./survey.ts";
 import type { TryCall } from "./sweeper.ts";
@@ -34,7 +34,7 @@ export async function checkServices(
   const unread = list && describeUnreadChecks(list);
   if (unread) await tryCall(CHECKS, () => Promise.reject(unavailable(unread)));
 
-  const { clocks, reports, alarming } = outagesOf(memory.shortServices ?? [], list, clock.now());
+  const { clocks, reports, alarming } = outagesOf(storedClocks(memory), list, clock.now());
   for (let job = 0; job < alarming; job++) metrics.count(METRICS.servicesDown);
   const after = new Map<string, ShortService | undefined>(clocks);
   const sent = reports.slice(0, MAX_REPORTS_PER_SWEEP).map(({ onceSent, ...report }) => {

@@ -161,3 +161,57 @@ describe("the clock", () => {
     expect(play(50, () => rows)).toHaveLength(500);
   });
 });
+
+// 0.7.0 had no function notify without the section `notifications`, so its reports reached nobody.
+it.each([
+  ["0.7.0", 1],
+  ["0.8.0", 0],
+])("an outage that %s has reported gets %i mails after the upgrade", async (release, count) => {
+  const world = await WholeCluster.deployed(SHIPPED.init());
+  const { nomad, clock, table } = world;
+  nomad.registerJob({ id: "shop", check: true, fault: "pull" });
+  await clock.advance(200);
+  // The sweep's item in the form that 0.7.0 wrote.
+  const ago = (minutes: number) => new Date(clock.now().getTime() - minutes * 60_000).toISOString();
+  const open = { since: ago(90), seenAt: ago(1) };
+  const { pk, sk, format, revision, expiresAt, nomadLeader, consulLeader } = table.get({
+    pk: "control",
+    sk: "sweep",
+  });
+  table.put({
+    ...{
+      pk,
+      sk,
+      format,
+      revision,
+      expiresAt,
+      nomadLeader,
+      consulLeader,
+      absences: [],
+      loneVoters: [],
+      nodePools: [],
+    },
+    shortServices: [
+      {
+        namespace: "default",
+        jobId: "shop",
+        group: "g",
+        short: open,
+        down: { ...open, reportedAt: ago(75) },
+      },
+    ],
+    report: {
+      at: ago(0),
+      unread: [],
+      release,
+      mode: "act",
+      mayScale: true,
+      ageing: [],
+      servers: [],
+    },
+  });
+  expect(world.mails).toEqual([]);
+
+  await clock.advance(30 * 60);
+  expect(world.mails.filter(({ subject }) => subject.startsWith("shop:"))).toHaveLength(count);
+});
