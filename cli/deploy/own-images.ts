@@ -18,13 +18,13 @@ export async function checkOwnImages({ region, cluster }: Config): Promise<Obsta
 
 async function check(
   path: string,
-  machines: Pick<Pool, "image" | "attributes" | "instanceTypes">,
+  machines: Pick<Pool, "image" | "attributes" | "instanceTypes" | "patching">,
   region: string,
 ): Promise<Obstacle[]> {
   if (!machines.image) return [];
   const { parameter, owners } = machines.image;
-  const found = (text: string): Obstacle[] => [
-    { text: `cluster.${path}.image: ${text}.`, isFatal: true },
+  const found = (text: string, isFatal = true): Obstacle[] => [
+    { text: `cluster.${path}.image: ${text}.`, isFatal },
   ];
   const unchecked = (action: string): Obstacle[] =>
     found(`the owner of the AMI in ${parameter} can't be checked, since ${action} has failed`);
@@ -40,7 +40,13 @@ async function check(
     new EC2Client({ region }).send(new DescribeImagesCommand(input), options),
   );
   if (!described) return unchecked("ec2:DescribeImages");
-  const { State, OwnerId = "", Architecture, RootDeviceName } = described.Images?.[0] ?? {};
+  const {
+    State,
+    OwnerId = "",
+    ImageOwnerAlias,
+    Architecture,
+    RootDeviceName,
+  } = described.Images?.[0] ?? {};
   const subject = `${id} in ${parameter}`;
   const wanted = architectureOf(machines) === "arm64" ? "arm64" : "x86_64";
   if (State !== "available") return found(`${subject} is not available to this account`);
@@ -48,8 +54,14 @@ async function check(
     return found(`${subject} belongs to ${OwnerId}, which is not in \`owners\``);
   if (Architecture !== wanted)
     return found(`${subject} is for ${Architecture}, and the instances are ${wanted}`);
-  if (RootDeviceName === ROOT_DEVICE) return [];
+  if (RootDeviceName !== ROOT_DEVICE)
+    return found(
+      `${subject} has the root device ${RootDeviceName}, and Drover sizes and encrypts ${ROOT_DEVICE}`,
+    );
+  if (!machines.patching || ImageOwnerAlias !== "aws-marketplace") return [];
+  // Patching's policy compares `ec2:Owner` with account ids, and IAM may see the alias instead.
   return found(
-    `${subject} has the root device ${RootDeviceName}, and Drover sizes and encrypts ${ROOT_DEVICE}`,
+    `${subject} is from the AWS Marketplace, so patching may be unable to launch it. Build an image of your own from it`,
+    false,
   );
 }

@@ -158,6 +158,7 @@ describe("drover deploy", () => {
         Role: { PermissionsBoundary: { PermissionsBoundaryArn: BOUNDARY } },
       },
   };
+  const MARKETPLACE = image({ ImageOwnerAlias: "aws-marketplace" });
   const UNBOUNDED = { permissionsBoundary: undefined };
   const stacksWith = (PermissionsBoundary) => [
     { resources: { Role: { Type: "AWS::IAM::Role", Properties: { PermissionsBoundary } } } },
@@ -197,6 +198,13 @@ describe("drover deploy", () => {
     ["a pending image", {}, image({ State: "pending" }), /^error: .*not available/],
     ["an image for Intel", {}, image({ Architecture: "x86_64" }), /^error: .*is for x86_64/],
     ["another root device", {}, image({ RootDeviceName: "/dev/sda1" }), /^error: .*root device/],
+    ["a Marketplace image", {}, MARKETPLACE, /^(warning: .*Marketplace.*\n?)+$/],
+    [
+      "a Marketplace image without patching",
+      { "cluster.servers.patching": undefined, [`${POOL}.patching`]: undefined },
+      MARKETPLACE,
+      /^$/,
+    ],
     ["an unreadable image", {}, { DescribeImages: undefined }, /^error: .*can't be checked/],
   ])("judges %s", async (_, fields, answers, expected) => {
     expect(await check(fields, answers)).toMatch(expected);
