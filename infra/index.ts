@@ -4,7 +4,6 @@ import type * as z from "zod";
 import type * as outcomes from "../core/contracts/events/outcomes.ts";
 import type { COMMON_FIELDS, RUNBOOKS, RunbookName } from "../core/contracts/events/runbooks.ts";
 
-export { readConfigFile } from "../core/contracts/config/file.ts";
 export { type Config, ConfigError, type ConfigInput } from "../core/contracts/config/index.ts";
 export type { FunctionName } from "../core/contracts/functions.ts";
 export {
@@ -13,6 +12,7 @@ export {
   type DroverGroup,
 } from "./constructs/automation.ts";
 export { DroverCluster, type DroverClusterProps } from "./constructs/cluster.ts";
+export { readConfigForApp as readConfigFile } from "./read-config.ts";
 export type { RunbookName };
 
 /** How the work on a node ended. */
