@@ -2,7 +2,7 @@ import { existsSync } from "node:fs";
 import { DynamoDBClient, paginateListTables } from "@aws-sdk/client-dynamodb";
 import { DynamoDBDocumentClient } from "@aws-sdk/lib-dynamodb";
 import { Option } from "commander";
-import { readConfigFile } from "../core/contracts/config/file.ts";
+import { readConfigFile, readOperatingConfigFile } from "../core/contracts/config/file.ts";
 import type { Config } from "../core/contracts/config/index.ts";
 import { ENVIRONMENT } from "../core/contracts/names.ts";
 import { quoted } from "../core/contracts/util/text.ts";
@@ -88,18 +88,27 @@ export async function findDeployment(
   return open(named);
 }
 
-/** Like `findDeployment`, for commands that need the configuration. @throws {UserError} also if there is no file. */
+/** Like `findConfigured`, for commands that synthesize stacks: the file has passed all checks, and its named files are inlined. */
+export function findDeployable(options: DeploymentOptions, access: Access): Promise<Configured> {
+  return findConfigured(options, access, process.env, readConfigFile);
+}
+
+/**
+ * Like `findDeployment`, for commands that need the configuration. The files that it names are not read.
+ * @throws {UserError} also if there is no file.
+ */
 export async function findConfigured(
   options: DeploymentOptions,
   access: Access,
   variables: NodeJS.ProcessEnv = process.env,
+  read: (file: string) => Config = readOperatingConfigFile,
 ): Promise<Configured> {
   checkEndpoint(variables);
   const file = fileOf(options, variables);
   if (file === DEFAULT_FILE && !existsSync(file)) {
     throw new UserError(`there is no ${file} in this folder: pass --config, or run drover init`);
   }
-  const config = readConfigFile(file);
+  const config = read(file);
   const fromEnvironment = namesFromEnvironment(options, variables);
   const conflict = await conflictOf(fromEnvironment, config, file, access, variables);
   if (conflict) printError(`warning: ${conflict}. This uses ${file}.`);
@@ -151,7 +160,7 @@ function namesFromEnvironment({ table, bus }: Names, variables: NodeJS.ProcessEn
 function readOptional(file: string, isNamedOtherwise: boolean): Config | undefined {
   if (file === DEFAULT_FILE && !existsSync(file)) return undefined;
   try {
-    return readConfigFile(file);
+    return readOperatingConfigFile(file);
   } catch (error) {
     if (!isNamedOtherwise) throw error;
     printError(`warning: ${file} can't be read, and is not used: drover doctor says why`);

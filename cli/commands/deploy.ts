@@ -18,7 +18,7 @@ import { type ApprovedPlan, createRecheck, describeBusyStack } from "../deploy/r
 import { findRoute, neededStacks } from "../deploy/route.ts";
 import type { Job } from "../deploy/stacks.ts";
 import { summarize } from "../deploy/summary.ts";
-import { configOption, findConfigured, withConfig } from "../deployment.ts";
+import { configOption, findDeployable, withConfig } from "../deployment.ts";
 import { runCheck } from "../doctor/finding.ts";
 import { checkSubscriptions } from "../doctor/subscriptions.ts";
 import { warnOfOldSoftware } from "../old-software.ts";
@@ -79,7 +79,7 @@ After a failure, correct the cause and run the command again.`,
 
 async function deploy(path: string | undefined, options: Options): Promise<void> {
   const access = options.dryRun ? "read" : "change";
-  const deployment = await findConfigured({ config: path ?? options.config }, access);
+  const deployment = await findDeployable({ config: path ?? options.config }, access);
   const { file } = deployment;
   await withToolkit(file, async (toolkit) => {
     const assembly = resolve(options.app ?? options.out ?? join(toolkit.folder, "cdk.out"));

@@ -6,7 +6,7 @@ import { quoted } from "../../core/contracts/util/text.ts";
 import { configWarnings } from "../../infra/config-warnings.ts";
 import { missingSettings } from "../../infra/missing-settings.ts";
 import { UserError } from "../../views/errors.ts";
-import { configOption, findConfigured, withConfig } from "../deployment.ts";
+import { configOption, findDeployable, withConfig } from "../deployment.ts";
 import { print } from "../output.ts";
 
 const ROOT = resolve(import.meta.dirname, "../..");
@@ -35,7 +35,7 @@ deploys the files; "drover docs constructs with-terraform" explains it.`,
 }
 
 async function writeFiles(path: string | undefined, options: Options): Promise<void> {
-  const { config, file } = await findConfigured({ config: path ?? options.config }, "read");
+  const { config, file } = await findDeployable({ config: path ?? options.config }, "read");
   const { out } = options;
   if (config.cluster || config.platform) {
     throw new UserError(

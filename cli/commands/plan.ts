@@ -1,9 +1,9 @@
-import { join } from "node:path";
+import { dirname, join, resolve } from "node:path";
 import { Command } from "commander";
 import { readEarlierConfigFile } from "../../core/contracts/config/file.ts";
 import { UserError } from "../../views/errors.ts";
 import { readFindings, readStacks, synthesize } from "../deploy/assembly.ts";
-import { type Configured, checkAccount, configOption, findConfigured } from "../deployment.ts";
+import { type Configured, checkAccount, configOption, findDeployable } from "../deployment.ts";
 import { print, printError } from "../output.ts";
 import { type Deployed, makePlan, type Revision } from "../plan/plan.ts";
 import { checkNotRefused, formatPlan } from "../plan/report.ts";
@@ -41,20 +41,18 @@ Verdicts:
   refused  drover deploy changes nothing, and the exit code of both commands is 1
 
 Example:
-  git show main:drover.yaml > old.yaml && drover plan --from old.yaml`,
+  old=$(mktemp -d) && git archive main | tar -x -C "$old"
+  drover plan --from "$old/drover.yaml"`,
     )
     .action(plan);
 }
 
 async function plan(path: string | undefined, options: Options): Promise<void> {
-  const deployment = await findConfigured({ config: path ?? options.config }, "read");
+  const deployment = await findDeployable({ config: path ?? options.config }, "read");
   const [deployed, wanted] =
     options.from === undefined
       ? await readAccount(deployment)
-      : (await import("../plan/files.ts")).synthesizeBoth(
-          readEarlierConfigFile(options.from),
-          deployment.config,
-        );
+      : await readFiles(options.from, deployment);
   const result = makePlan(deployed, wanted);
   const { verdict, changes, warnings, pending, isNew, isUpgrade, rolls, cost = null } = result;
   for (const warning of warnings) printError(`warning: ${warning}`);
@@ -69,6 +67,22 @@ async function plan(path: string | undefined, options: Options): Promise<void> {
   );
   checkNotRefused(result);
   if (options.detailedExitcode && changes.length + pending.length > 0) process.exitCode = 2;
+}
+
+async function readFiles(
+  from: string,
+  { config, file }: Configured,
+): Promise<[Deployed, Revision]> {
+  const earlier = readEarlierConfigFile(from);
+  const { synthesizeBoth } = await import("../plan/files.ts");
+  const [deployed, wanted] = synthesizeBoth(earlier.config, config);
+  const uncompared = earlier.namedFiles
+    .filter((name) => resolve(dirname(from), name) === resolve(dirname(file), name))
+    .map(
+      (name) =>
+        `${from} reads today's ${name}, so the plan can't show a change of that file. Put the old files into a folder of their own: drover docs change in-a-pull-request`,
+    );
+  return [deployed, { ...wanted, warnings: [...(wanted.warnings ?? []), ...uncompared] }];
 }
 
 async function readAccount(deployment: Configured): Promise<[Deployed, Revision]> {

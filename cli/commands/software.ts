@@ -1,7 +1,7 @@
 import { HeadObjectCommand, NotFound, PutObjectCommand, S3Client } from "@aws-sdk/client-s3";
 import { GetParametersCommand, PutParameterCommand, SSMClient } from "@aws-sdk/client-ssm";
 import { Command } from "commander";
-import { readConfigFile } from "../../core/contracts/config/file.ts";
+import { readOperatingConfigFile } from "../../core/contracts/config/file.ts";
 import { archivesOf, softwareParameters } from "../../infra/machines/software.ts";
 import { UserError } from "../../views/errors.ts";
 import { configOption, type DeploymentOptions, findConfigured, withConfig } from "../deployment.ts";
@@ -38,9 +38,9 @@ release key must also have signed that checksum. The CNI plugins are checked by 
  */
 export async function copySoftware(
   path: string,
-  archives = archivesOf(readConfigFile(path)),
+  archives = archivesOf(readOperatingConfigFile(path)),
 ): Promise<void> {
-  const { name, account, region, cluster } = readConfigFile(path);
+  const { name, account, region, cluster } = readOperatingConfigFile(path);
   if (!cluster) throw new UserError(`${path} has no section cluster, so Drover installs nothing`);
   const parameters = softwareParameters(name, archivesOf({ name, cluster }));
   const Bucket = await readParameter(parameters.bucket, region);

@@ -1,4 +1,5 @@
 import { spawn } from "node:child_process";
+import { dirname } from "node:path";
 import { SecretsManagerClient } from "@aws-sdk/client-secrets-manager";
 import * as z from "zod";
 import { fetchText, jsonIn, tokenIn } from "../../core/clients/aws/secrets-manager.ts";
@@ -13,7 +14,7 @@ import {
 import { NOMAD } from "../../core/clients/nomad/index.ts";
 import { VAULT } from "../../core/clients/vault/session.ts";
 import { API_PORTS } from "../../core/contracts/config/cluster.ts";
-import type { Config } from "../../core/contracts/config/index.ts";
+import { inlineCaFile } from "../../core/contracts/config/named-files.ts";
 import { PLATFORM_NAMESPACE } from "../../core/contracts/config/platform.ts";
 import { caParameter } from "../../core/contracts/stored/certificates.ts";
 import { clusterSecrets } from "../../core/contracts/stored/first-start.ts";
@@ -39,7 +40,7 @@ export async function checkConnection(
   const { config } = run;
   try {
     const nomad =
-      readServer("nomad", process.env) ?? (config.cluster ? undefined : configuredNomad(config));
+      readServer("nomad", process.env) ?? (config.cluster ? undefined : configuredNomad(run));
     if (nomad) open(run, "nomad", nomad);
     for (const product of others) {
       const server = nomad && readServer(product, process.env);
@@ -55,11 +56,11 @@ export async function checkConnection(
 }
 
 /** Nomad at the address that Drover's functions use, with the user's own token. */
-function configuredNomad({ nomad: { address, tls } }: Config): ServerConnection | undefined {
-  const server = readServer("nomad", { ...process.env, NOMAD_ADDR: address });
-  return (
-    server && { ...server, tls: server.tls ?? (tls && { ca: tls.ca, serverName: tls.serverName }) }
-  );
+function configuredNomad({ config, options }: Verification): ServerConnection | undefined {
+  const server = readServer("nomad", { ...process.env, NOMAD_ADDR: config.nomad.address });
+  if (!server || server.tls) return server;
+  const { tls } = inlineCaFile(config.nomad, "nomad", dirname(options.config));
+  return { ...server, tls: tls && { ca: tls.ca, serverName: tls.serverName } };
 }
 
 function open(

@@ -70,6 +70,27 @@ it.each(Object.entries(OF_GREEN))("without a file %s is enough", async (name, va
   expect(buses).toEqual(["green"]);
 });
 
+const WITH_SCRIPT = readFileSync("examples/small.yaml", "utf8")
+  .replace(/^(name|mode):.*\n/gm, "")
+  .replace("  servers:\n", "$&    setup: { scriptFile: missing }\n");
+const WITH_CA = example.replace("nomad:\n", "$&  tls: { caFile: missing }\n");
+
+it.each([
+  ["script", WITH_SCRIPT],
+  ["CA", WITH_CA],
+])("a missing %s blocks a deployment, but no pause", async (_, text) => {
+  write("drover.yaml", "green", "act", text);
+  for (const flags of ["", " --config drover.yaml"])
+    expect(await run(`mode pause --direct --reason incident${flags}`)).toMatchObject({ code: 0 });
+  for (const line of ["plan", "deploy --dry-run", "package"]) {
+    expect(await run(line)).toEqual({
+      code: 1,
+      stdout: "",
+      stderr: expect.stringMatching(/can't read \S+missing/),
+    });
+  }
+});
+
 const CHANGES = [
   ANNOUNCE,
   "mode act",

@@ -296,3 +296,16 @@ it("connects through Session Manager with the management tokens, and ends the se
   expect([[...tokens], [...stored]]).toEqual([["of-nomad", "of-vault"], []]);
   await expect.poll(() => readFileSync(join(folder, "ended"), "utf8")).toBe("xx");
 });
+
+it("trusts the CA in the file that an attached cluster's configuration names", async () => {
+  const tls = await selfSigned("localhost");
+  const { address } = await startServers({}, tls);
+  const file = parseDocument(readFileSync("examples/attach.yaml", "utf8"));
+  file.setIn(["nomad", "address"], address);
+  file.setIn(["nomad", "tls"], { caFile: "ca.pem", serverName: "localhost" });
+  writeFileSync(join(folder, "ca.pem"), tls.cert);
+  writeFileSync(join(folder, "attach.yaml"), String(file));
+  const args = ["verify", "--config", join(folder, "attach.yaml"), "--json", "--timeout", "1s"];
+  const { stdout } = await drover(args, { NOMAD_ADDR: undefined });
+  expect(stdout).toContain("Nomad answers at https:");
+});

@@ -1,64 +1,71 @@
-import { dirname, resolve } from "node:path";
+import { dirname } from "node:path";
 import { triggerErrors } from "../events/runbooks.ts";
-import { readTextFile } from "../util/text-file.ts";
+import { decodeText } from "../util/text-file.ts";
+import { foldedFields } from "./folding.ts";
 import { Config, ConfigError, parseConfig, parseWritten } from "./index.ts";
 import { checkYaml } from "./locate.ts";
-import { mistakesIn } from "./mistakes.ts";
-import type { Setup } from "./setup.ts";
+import { isVaultTokenOrJwt, mistakesIn, tokensAsNames } from "./mistakes.ts";
+import { inlineCaFiles, inlineScripts, namedFilesOf, readNamedFile } from "./named-files.ts";
 import { respell, sectionsWith } from "./spellings.ts";
 
-/** The sections that can name a CA certificate. */
-const SERVERS = ["nomad", "consul", "vault"] as const;
-
 /**
- * Reads a configuration file in YAML or JSON, and inlines the files that `tls.caFile` and `setup.scriptFile` name (relative to the file).
+ * Reads a configuration file in YAML or JSON for a deployment, and inlines the files that `tls.caFile` and `setup.scriptFile` name
+ * (relative to the file).
  * @throws {ConfigError} when a file can't be read or a field is wrong.
  */
 export function readConfigFile(path: string): Config {
-  const text = readText(path, "configuration file");
-  return checkYaml(text, path, (written) => checkWritten(written, path, dirname(path)));
+  return readYaml(path, (written, text) => {
+    const config = checkWritten(written, path, dirname(path));
+    refuseAny(foldedFields(config, text), path);
+    return config;
+  });
+}
+
+/**
+ * Reads a configuration file for a command that operates a running cluster. It opens no named file, and skips the checks of a
+ * deployment, since neither may keep an operator from acting.
+ * @throws {ConfigError} if the file does not fit the schema, or has a token that the command would print as a secret's name.
+ */
+export function readOperatingConfigFile(path: string): Config {
+  return readYaml(path, (written) => {
+    const config = parseWithHints(written, path);
+    refuseAny(tokensAsNames(config, isVaultTokenOrJwt), path);
+    return config;
+  });
 }
 
 /**
  * Reads a file that an earlier release may have deployed. Skips the checks that apply only to a new deployment.
+ * @returns also the paths of the files that it has inlined, as they are written.
  * @throws {ConfigError} like `readConfigFile`.
  */
-export function readEarlierConfigFile(path: string): Config {
-  const text = readText(path, "configuration file");
-  return checkYaml(text, path, (written) =>
-    inlineFiles(parseWithHints(written, path), path, dirname(path)),
-  );
+export function readEarlierConfigFile(path: string): { config: Config; namedFiles: string[] } {
+  return readYaml(path, (written) => {
+    const [config, folder] = [parseWithHints(written, path), dirname(path)];
+    const inlined = inlineScripts(inlineCaFiles(config, folder), folder, decodeText);
+    return { config: parseConfig(inlined, path), namedFiles: namedFilesOf(config) };
+  });
 }
 
 /**
- * Validates a configuration as the user wrote it.
+ * Validates a configuration as the user wrote it, for a deployment.
  * @param from the source's name in error messages.
  * @param folder the base directory of the files that it names.
  */
 export function checkWritten(written: unknown, from: string, folder: string): Config {
   const config = parseWithHints(written, from);
   const errors = triggerErrors(config.runbooks?.on ?? []).map((each) => `runbooks.on: ${each}`);
-  errors.push(...mistakesIn(config));
-  if (errors.length > 0) throw new ConfigError(`${from} can't be used:\n  ${errors.join("\n  ")}`);
-  return inlineFiles(config, from, folder);
+  refuseAny([...errors, ...mistakesIn(config)], from);
+  return parseConfig(inlineScripts(inlineCaFiles(config, folder), folder), from);
 }
 
-function inlineFiles(config: Config, from: string, folder: string): Config {
-  const read = SERVERS.map((name) => [name, inlineCaFile(config[name], name, folder)] as const);
-  const of = config.rotate?.of.map((each) =>
-    "server" in each
-      ? { ...each, server: inlineCaFile(each.server, `rotate.of (${each.name}).server`, folder) }
-      : each,
-  );
-  const rotate = of && { rotate: { ...config.rotate, of } };
-  const cluster = config.cluster && {
-    cluster: {
-      ...config.cluster,
-      servers: inlineScript(config.cluster.servers, "servers", folder),
-      pools: config.cluster.pools.map((pool) => inlineScript(pool, `pools.${pool.name}`, folder)),
-    },
-  };
-  return parseConfig({ ...config, ...Object.fromEntries(read), ...rotate, ...cluster }, from);
+function readYaml<Value>(path: string, check: (written: unknown, text: string) => Value): Value {
+  const text = readNamedFile(path, "configuration file");
+  return checkYaml(text, path, (written) => check(written, text));
+}
+
+function refuseAny(errors: readonly string[], from: string): void {
+  if (errors.length > 0) throw new ConfigError(`${from} can't be used:\n  ${errors.join("\n  ")}`);
 }
 
 /** If an unknown field belongs in another section, the error names that section. */
@@ -82,31 +89,5 @@ function parseWithHints(written: unknown, from: string): Config {
       },
     );
     throw new ConfigError(message, { cause: cause.cause });
-  }
-}
-
-function inlineCaFile(server: Config["nomad" | "consul" | "vault"], name: string, folder: string) {
-  if (!server?.tls?.caFile) return server;
-  const { caFile, ...rest } = server.tls;
-  const ca = readText(resolve(folder, caFile), `${name}.tls.caFile`);
-  return { ...server, tls: { ...rest, ca } };
-}
-
-function inlineScript(
-  machines: { readonly setup?: Setup | undefined },
-  path: string,
-  folder: string,
-): object {
-  if (!machines.setup?.scriptFile) return machines;
-  const { scriptFile, ...rest } = machines.setup;
-  const script = readText(resolve(folder, scriptFile), `cluster.${path}.setup.scriptFile`);
-  return { ...machines, setup: { ...rest, script } };
-}
-
-function readText(path: string, what: string): string {
-  try {
-    return readTextFile(path);
-  } catch (cause) {
-    throw new ConfigError(`${what}: ${(cause as Error).message}`, { cause });
   }
 }

@@ -1,10 +1,13 @@
 import * as z from "zod";
+import { shorten } from "../util/issues.ts";
 import type { Config } from "./index.ts";
+import { overlongNames } from "./lengths.ts";
+import { stringsIn } from "./strings.ts";
 
 /** Stands in for the account of a stack that names none. */
 export const UNKNOWN_ACCOUNT = "000000000000";
 
-/** Settings that pass the schema but are certainly mistakes, as lines of `field: problem`. */
+/** Settings that pass the schema but are certainly mistakes, as lines of `field: problem`. They block a deployment, and no operation. */
 export function mistakesIn(config: Config): string[] {
   const { region, vpc } = config;
   const elsewhere = (vpc?.availabilityZones ?? []).filter(
@@ -13,6 +16,7 @@ export function mistakesIn(config: Config): string[] {
   return [
     ...elsewhere.map((zone) => `vpc.availabilityZones: ${zone} is not in ${region}`),
     ...tokensAsNames(config, isVaultTokenOrJwt),
+    ...overlongNames(config),
     ...foreignPolicies(config),
     ...shiftsInOneZone(config),
   ];
@@ -25,10 +29,10 @@ function foreignPolicies({ account, permissionsBoundary, cluster }: Config): str
       policyArns.map((arn) => [`cluster.pools.${index}.policyArns`, arn]),
     ),
   ];
-  return named.flatMap(([field, arn]) => {
-    const owner = arn?.split(":")[4] ?? account;
+  return named.flatMap(([field, arn = ""]) => {
+    const owner = arn.split(":")[4] ?? account;
     if (account === UNKNOWN_ACCOUNT || [account, "aws"].includes(owner)) return [];
-    return `${field}: ${arn} is in another account, and a role can only have the policies of its own, ${account}`;
+    return `${field}: ${shorten(arn)} is in another account, and a role can only have the policies of its own, ${account}`;
   });
 }
 
@@ -41,21 +45,17 @@ function shiftsInOneZone({ cluster, vpc }: Config): string[] {
   );
 }
 
-/** The maps whose keys the user chooses. */
-const FREE_FORM = ["variables", "environment", "pattern", "meta", "tags"];
-
-const isVaultTokenOrJwt = (value: unknown) => /^(hvs\.|eyJ)\S{20}/.test(String(value));
+export const isVaultTokenOrJwt = (value: unknown): boolean =>
+  /^(hvs\.|eyJ)\S{20}/.test(String(value));
 const isUuid = (value: unknown) => z.guid().safeParse(value).success;
 
 /**
  * Finds secret-name fields whose value looks like a token. By default that means a UUID, the format of Nomad's and Consul's
  * tokens, although a secret's name can be a UUID too.
  */
-export function tokensAsNames(section: unknown, isToken = isUuid, path = ""): string[] {
-  return Object.entries(section ?? {}).flatMap(([key, value]) => {
-    if (typeof value === "object")
-      return FREE_FORM.includes(key) ? [] : tokensAsNames(value, isToken, `${path}${key}.`);
-    if (!isToken(value) || !/secret$/i.test(key)) return [];
-    return `${path}${key}: is a token, not the name of a secret: store it in Secrets Manager, and name that secret. If a secret really has this name, give its ARN`;
+export function tokensAsNames(config: Config, isToken = isUuid): string[] {
+  return stringsIn(config).flatMap(({ field, value }) => {
+    if (!/secret$/i.test(field) || !isToken(value)) return [];
+    return `${field}: is a token, not the name of a secret: store it in Secrets Manager, and name that secret. If a secret really has this name, give its ARN`;
   });
 }

@@ -5,7 +5,7 @@ import { seconds, Text } from "./fields.ts";
 const MAX_SCRIPT_KILOBYTES = 16;
 export const DEFAULT_SETUP_SECONDS = 300;
 
-const Script = z
+export const Script = z
   .string()
   .regex(/^#! ?\//, "must begin with its interpreter, such as #!/bin/bash")
   .refine((text) => !/[\r\0]/.test(text), "must be text with Unix line ends")

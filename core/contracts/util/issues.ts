@@ -99,7 +99,14 @@ export function shorten(word: PropertyKey, limit = 130): string {
 
 /** The issues of a zod error as `field: what is wrong`. */
 export function describeIssues(error: z.ZodError, separator = "; "): string {
-  const lines = error.issues.map(
+  // zod checks the length of any value that has one, such as a string that should be a list.
+  const mistyped = new Set(
+    error.issues.flatMap(({ code, path }) => (code === "invalid_type" ? path.join(".") : [])),
+  );
+  const issues = error.issues.filter(
+    ({ code, path }) => !(code.startsWith("too_") && mistyped.has(path.join("."))),
+  );
+  const lines = issues.map(
     ({ path, message }) => `${path.map((key) => shorten(key)).join(".") || "(whole)"}: ${message}`,
   );
   return truncateList(lines, MAX_ISSUES).join(separator);

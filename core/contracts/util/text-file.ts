@@ -12,7 +12,7 @@ const FILE_LIMITS = { bytes: 256 * 1_024, depth: 32, values: 10_000 } as const;
  * @param path `-` is standard input.
  * @throws {ConfigError} when it can't be read, is too large, or is no text.
  */
-export function readTextFile(path: string): string {
+export function readTextFile(path: string, decode = decodeText): string {
   const bytes = Buffer.alloc(FILE_LIMITS.bytes + 1);
   let length = 0;
   let file = 0;
@@ -30,7 +30,10 @@ export function readTextFile(path: string): string {
   } finally {
     if (file !== 0) closeSync(file);
   }
-  return decodeText(bytes.subarray(0, length), nameOf(path));
+  if (length > FILE_LIMITS.bytes) {
+    throw new ConfigError(`${nameOf(path)} is larger than ${FILE_LIMITS.bytes / 1_024} KB`);
+  }
+  return decode(bytes.subarray(0, length), nameOf(path));
 }
 
 /** Once Node has accessed standard input, it is non-blocking, so reading a pipe that is still empty fails with EAGAIN. */
@@ -52,12 +55,21 @@ export function nameOf(path: string): string {
 
 /** The text in a file's bytes, without a byte order mark and with `\n` as its line end. @throws {ConfigError} */
 export function decodeText(bytes: Uint8Array, name: string): string {
-  if (bytes.length > FILE_LIMITS.bytes) {
-    throw new ConfigError(`${name} is larger than ${FILE_LIMITS.bytes / 1_024} KB`);
-  }
   const text = new TextDecoder(encodingOf(bytes)).decode(bytes);
   if (text.includes("\0")) throw new ConfigError(`${name} is not a text file: save it as UTF-8`);
   return text.replace(/\r\n?/g, "\n");
+}
+
+/**
+ * Like `decodeText`, for a file in which every character counts. It guesses no code page, and converts CRLF only if all lines end so.
+ * @throws {ConfigError}
+ */
+export function decodeStrictly(bytes: Uint8Array, name: string): string {
+  const encoding = encodingOf(bytes);
+  if (encoding === "windows-1252")
+    throw new ConfigError(`${name} has an unknown encoding: save it as UTF-8`);
+  const text = new TextDecoder(encoding).decode(bytes);
+  return /(?<!\r)\n/.test(text) ? text : text.replaceAll("\r\n", "\n");
 }
 
 /** Detects the encoding from the byte order mark, or else from the position of the zero byte in the first (ASCII) character. */
