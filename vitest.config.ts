@@ -29,7 +29,7 @@ const LONG = [
   "test/clients/contract.test.ts",
   "test/cli/{demo-stories,doctor,drain,input}.test.ts",
   "test/cli/drill/*.test.ts",
-  "test/cli/plan/{cluster,files}.test.ts",
+  "test/cli/plan/{cluster,files,pull-request}.test.ts",
   "test/infra/{bundle,cluster-machine,configuration,install,user-data}.test.ts",
 ];
 

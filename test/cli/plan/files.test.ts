@@ -53,3 +53,19 @@ it("plan --from finds nothing pending in an unchanged file, and lists its warnin
     warnings: expect.arrayContaining([expect.stringContaining("cluster.servers")]),
   });
 });
+
+it("plan --from says that it can't compare a script which both files read", async () => {
+  writeFileSync(join(folder, "setup.sh"), "#!/bin/sh\ntrue\n");
+  const small = readFileSync(join(REPOSITORY, "examples/small.yaml"), "utf8");
+  const file = small.replace("  servers:\n", "$&    setup: { scriptFile: setup.sh }\n");
+  expect(await planOf(file, file)).toMatchObject({
+    code: 0,
+    warnings: expect.arrayContaining([expect.stringContaining("reads today's setup.sh")]),
+  });
+});
+
+it("the throwaway cluster gets no advice to lock its snapshots, and has no role to fill in", async () => {
+  const drill = readFileSync(join(REPOSITORY, "examples/drill.yaml"), "utf8");
+  const { warnings } = await planOf(drill, drill);
+  expect(warnings.join()).not.toMatch(/objectLock|placeholder/);
+});
