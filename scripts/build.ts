@@ -1,13 +1,15 @@
-// Builds dist, which is all that the package has beside bin/drover.js. It mirrors the repository, so code finds its
-// files by the same relative paths in both.
+// Builds dist, which is all that the package has beside bin/drover.js. The code is bundled. All other files keep
+// their places, so code finds them by the same relative paths as in the repository.
 import { execFileSync } from "node:child_process";
 import { cpSync, globSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { basename, join, resolve } from "node:path";
 import { transformSync } from "rolldown/utils";
 import { FUNCTION_NAMES } from "../core/contracts/functions.ts";
 import { functionFolder } from "../infra/bundle.ts";
+import { bundlePackage } from "./bundle-package.ts";
+import { noticesOf } from "./notices.ts";
 
-/** Their TypeScript is compiled, and their other files are copied. */
+/** Their TypeScript is bundled, and their other files are copied. */
 const SOURCES = ["cli", "console", "core", "infra", "lambdas", "local", "views"];
 const COPIED = ["cdk.json", "CHANGELOG.md", "docs", "examples", "jobs"];
 /** What Terraform leaves in a checkout from which it was run. The state has to stay out of a package. */
@@ -24,10 +26,9 @@ for (const path of [...SOURCES, ...COPIED]) {
   cpSync(path, join("dist", path), { recursive: true, dereference: true, filter });
 }
 
-for (const project of ["scripts/tsconfig.code.json", "scripts/tsconfig.types.json"]) {
-  const args = ["node_modules/typescript/bin/tsc", "--project", project];
-  execFileSync(process.execPath, args, { stdio: "inherit" });
-}
+const modules = await bundlePackage();
+const tsc = ["node_modules/typescript/bin/tsc", "--project", "scripts/tsconfig.types.json"];
+execFileSync(process.execPath, tsc, { stdio: "inherit" });
 
 // The browser asks for these by the names in their imports, which therefore stay as they are.
 for (const path of globSync("console/page/*.ts")) {
@@ -36,8 +37,12 @@ for (const path of globSync("console/page/*.ts")) {
   writeFileSync(join("dist", path.replace(/\.ts$/, ".js")), code);
 }
 
-for (const name of FUNCTION_NAMES)
-  cpSync(functionFolder(name), join("dist/functions", name), { recursive: true });
+for (const name of FUNCTION_NAMES) {
+  const folder = join("dist/functions", name);
+  cpSync(functionFolder(name), folder, { recursive: true });
+  modules.push(...JSON.parse(readFileSync(join(folder, "index.mjs.map"), "utf8")).sources);
+}
+writeFileSync("dist/THIRD-PARTY-NOTICES.txt", noticesOf(modules));
 
 const { version, description, type } = JSON.parse(readFileSync("package.json", "utf8"));
 writeFileSync("dist/package.json", `${JSON.stringify({ version, description, type }, null, 2)}\n`);

@@ -46,6 +46,7 @@ const CASES: Record<string, () => Promise<Record<string, unknown>[]>> = {
   bundle: async () => (await import("./bundle.ts")).bundleSizes(),
   plan: async () => (await import("./plan.ts")).planTime(),
   help: async () => (await import("./help.ts")).helpTime(),
+  install: async () => (await import("./install.ts")).installCost(),
 };
 
 const unknown = positionals.filter((name) => !(name in CASES));
