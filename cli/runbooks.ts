@@ -41,6 +41,15 @@ export async function requestRun(
   return { asked, eventId, runId };
 }
 
+/**
+ * Checks that the caller may start runbooks. Only a real event tests the bus's policy, so this requests a dry run, which
+ * changes nothing.
+ */
+export async function checkMayStartRunbooks(bus: string, command: string): Promise<void> {
+  const why = `drover ${command} checks its permissions`;
+  await requestRun("Redrive Dead Letters", { function: "run-runbook", dryRun: true, why }, bus);
+}
+
 /** A random id for a run without `--id`. */
 export function newRunId(name: RunbookName): string {
   return `${commandOf(name)}-${randomUUID().slice(0, 8)}`;

@@ -1,15 +1,32 @@
 import { Argument, Command } from "commander";
 import { UserError } from "../../views/errors.ts";
 import { withLease } from "../deploy/lease.ts";
-import { type DeploymentOptions, findConfigured } from "../deployment.ts";
-import { conclude, type Finding, printFinding, type Result, runCheck } from "../doctor/finding.ts";
+import { type Configured, type DeploymentOptions, findConfigured } from "../deployment.ts";
+import {
+  conclude,
+  type Finding,
+  printFinding,
+  type Result,
+  runCheck,
+  type Subject,
+} from "../doctor/finding.ts";
 import { alarm } from "../drill/alarm.ts";
 import { powerLoss, scaleIn, watch } from "../drill/clients.ts";
 import { database, keptPoolOf } from "../drill/database.ts";
 import { Drill, type DrillOptions } from "../drill/drill.ts";
+import { localRefusals } from "../drill/local.ts";
 import { checkReportFile, writeReport } from "../drill/report.ts";
 import { server } from "../drill/server.ts";
-import { choosePool, durationUpTo, interruptibly, withTestOptions } from "../verify/command.ts";
+import { printError } from "../output.ts";
+import { checkMayStartRunbooks } from "../runbooks.ts";
+import {
+  choosePool,
+  durationUpTo,
+  interruptibly,
+  isLocalStack,
+  SIMULATED_NOTICE,
+  withTestOptions,
+} from "../verify/command.ts";
 
 // biome-ignore format: a table
 const DRILLS = {
@@ -54,6 +71,7 @@ Drills:
 ${list.join("\n")}
 
 It connects as drover verify does, and also to Consul if the configuration has it. "drover docs evaluate" says more.
+Without AWS, scale-in, power-loss and watch run against "drover local", with simulated requests.
 
 Exit codes:
   0    all drills have passed
@@ -70,38 +88,65 @@ async function drill(names: readonly Name[], given: Given, version: string): Pro
     throw new UserError(`name a drill (${Object.keys(DRILLS).join(", ")}), or pass --report`);
   if (report !== undefined) checkReportFile(report);
   const deployment = await findConfigured(given, names.length > 0 ? "change" : "read");
-  const { config, file, named } = deployment;
-  const options = { ...given, ...named, config: file };
-  // A wrong option for the last drill is refused before the first begins.
-  const planned = names.map((name) => ({
-    name,
-    pool: name === "database" ? keptPoolOf(config, options).nodePool : choosePool(config, options),
-  }));
   const findings: Finding[] = [];
   const record = (found: readonly Finding[]): void => {
     findings.push(...found);
     if (!json) found.forEach(printFinding);
   };
-
-  async function runAll(signal: AbortSignal, hasLease: boolean): Promise<Result[]> {
-    for (const { name, pool } of planned) {
-      const run = new Drill(name, deployment, { ...options, hasLease }, pool, signal);
-      record(await runCheck([name, async () => [await DRILLS[name][0](run)]]));
-      record(await runCheck(["clean-up", () => run.cleanUp()]));
-      if (findings.some(({ state }) => state !== "ok")) break;
-    }
-    return [];
-  }
-
   if (names.length > 0) {
     await interruptibly("drill", async (interruption) => {
-      const alone = (): Promise<Result[]> =>
-        withLease(config, "drill", ({ signal, isHeld }) =>
-          runAll(AbortSignal.any([interruption, signal]), isHeld()),
-        );
-      record(await runCheck(["lease", alone]));
+      await runDrills(names, deployment, given, interruption, record);
       conclude(findings, json);
     });
   } else if (json) conclude(findings, json);
   if (report) await writeReport(report, deployment, version, findings);
+}
+
+/** Runs the drills until one does not pass. A wrong option or a missing right for the last one is refused before the first begins. */
+async function runDrills(
+  names: readonly Name[],
+  deployment: Configured,
+  given: Given,
+  interruption: AbortSignal,
+  record: (found: readonly Finding[]) => void,
+): Promise<void> {
+  const { config, file, named } = deployment;
+  const isSimulated = isLocalStack(config, process.env);
+  const refusals = isSimulated ? localRefusals(names, process.env) : [];
+  if (refusals.length > 0) return record(refusals);
+  const options = { ...given, ...named, config: file, isSimulated };
+  const planned = names.map((name) => ({
+    name,
+    pool: name === "database" ? keptPoolOf(config, options).nodePool : choosePool(config, options),
+  }));
+  const passes = async (subject: Subject): Promise<boolean> => {
+    const found = await runCheck(subject);
+    record(found);
+    return found.every(({ state }) => state === "ok");
+  };
+  const checkRight = (): Promise<Result[]> =>
+    checkMayStartRunbooks(deployment.bus(), "drill").then(() => []);
+  if (names.includes("database") && !(await passes(["database", checkRight]))) return;
+
+  async function runAll(signal: AbortSignal, hasLease: boolean): Promise<Result[]> {
+    for (const { name, pool } of planned) {
+      const run = new Drill(name, deployment, { ...options, hasLease }, pool, signal);
+      const hasPassed = await passes([name, async () => [await DRILLS[name][0](run)]]);
+      const isClean = await passes(["clean-up", () => run.cleanUp()]);
+      if (!hasPassed || !isClean) break;
+    }
+    return [];
+  }
+
+  if (isSimulated) {
+    printError(SIMULATED_NOTICE);
+    // The local stack has no S3 for the lease.
+    await runAll(interruption, false);
+    return;
+  }
+  const alone = (): Promise<Result[]> =>
+    withLease(config, "drill", ({ signal, isHeld }) =>
+      runAll(AbortSignal.any([interruption, signal]), isHeld()),
+    );
+  record(await runCheck(["lease", alone]));
 }

@@ -39,6 +39,7 @@ prints environment variables, with credentials for this run. Set them in another
   drover nodes
   drover put-event rebalance --now   # about the first instance
   drover run drain-nodes i-0123456789abcdef0 --for 10m --reason "a test" --follow
+  drover drill scale-in power-loss   # with simulated requests
   drover rotate server-token --follow      # with the configuration below
 
 The command also prints the address of the web console, which may start runbooks.

@@ -16,7 +16,14 @@ import { checkSubscriptions } from "../doctor/subscriptions.ts";
 import { ask } from "../input.ts";
 import { printError } from "../output.ts";
 import { checkPlacement, checksOf } from "../verify/checks.ts";
-import { choosePool, interruptibly, readUrl, withTestOptions } from "../verify/command.ts";
+import {
+  choosePool,
+  interruptibly,
+  isNomadModel,
+  readUrl,
+  SIMULATED_NOTICE,
+  withTestOptions,
+} from "../verify/command.ts";
 import { checkConnection } from "../verify/connection.ts";
 import { checkReplacement } from "../verify/disrupt.ts";
 import { checkGrafana } from "../verify/grafana.ts";
@@ -52,7 +59,8 @@ Exit codes:
 
 async function verify(given: Omit<Options, "config"> & DeploymentOptions): Promise<void> {
   const { config, file, named } = await findConfigured(given, given.disrupt ? "change" : "read");
-  const options = { ...given, ...named, config: file };
+  const options = { ...given, ...named, config: file, isSimulated: isNomadModel(process.env) };
+  if (options.isSimulated) printError(SIMULATED_NOTICE);
   const pool = choosePool(config, options);
   if (options.disrupt && !options.yes) await confirm(config, pool, options);
 

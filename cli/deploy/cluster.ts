@@ -11,7 +11,7 @@ import { startRun } from "../commands/run.ts";
 import { followRun } from "../commands/runs.ts";
 import type { Configured } from "../deployment.ts";
 import { print, printError } from "../output.ts";
-import { requestRun } from "../runbooks.ts";
+import { checkMayStartRunbooks } from "../runbooks.ts";
 
 /** `signal` is aborted when the command has lost its lease. */
 type LeasedDeployment = Configured & { readonly signal?: AbortSignal };
@@ -30,21 +30,13 @@ export async function findOutdatedGroups(groups: readonly string[]): Promise<str
   );
 }
 
-/**
- * Checks the permissions to drain and roll, so that a deployment does not fail halfway. Only a real event tests the
- * bus's policy, so this requests a dry run of a runbook, which changes nothing.
- */
+/** Checks the permissions to drain and roll, so that a deployment does not fail halfway. */
 export async function checkRunbookPermissions(deployment: Configured): Promise<void> {
   await Promise.all([
     readRuns(await deployment.table()),
     findOutdatedGroups(groupsOf(deployment.config)),
   ]);
-  const dryRunRequest = {
-    function: "run-runbook",
-    dryRun: true,
-    why: "drover deploy checks its permissions",
-  };
-  await requestRun("Redrive Dead Letters", dryRunRequest, deployment.bus());
+  await checkMayStartRunbooks(deployment.bus(), "deploy");
 }
 
 /**

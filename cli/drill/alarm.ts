@@ -16,6 +16,7 @@ const ALARM = "sweep-new-service-outage";
 /** The drill `alarm`. Only the two messages have the codes. */
 export async function alarm(run: Drill): Promise<Result> {
   if ("off" in run.config.alarms) throw new UserError("the configuration turns the alarms off");
+  run.showProgress("reading the alarm");
   const cloudWatch = new CloudWatch({});
   const { AlarmName } = await readQuietAlarm(run, cloudWatch);
   const topic = deliveryOf(run.config)?.topicArn;
@@ -77,7 +78,9 @@ async function raise(run: Drill, cloudWatch: CloudWatch, StateReason: string): P
   // Earlier actions are told apart by CloudWatch's clock, since this machine's may differ.
   const lastActionAt = Number((await readHistory())[0]?.Timestamp ?? 0);
   run.signal.throwIfAborted();
+  run.ongoing = `the messages may still arrive, and CloudWatch resets ${AlarmName} by itself`;
   await cloudWatch.setAlarmState({ AlarmName, StateValue: "ALARM", StateReason });
+  run.showProgress(`raised ${AlarmName}, which CloudWatch has yet to send`);
   const poll = async (): Promise<Attempt> => {
     const summaries = (await readHistory())
       .filter(({ Timestamp }) => Number(Timestamp) > lastActionAt)

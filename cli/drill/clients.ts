@@ -36,7 +36,7 @@ export function scaleIn(run: Drill): Promise<Result> {
   return onClient(run, { plan: "has Auto Scaling terminate" }, async (victim, before) => {
     const { instanceId } = victim;
     const faultAt = REAL.now();
-    run.signal.throwIfAborted();
+    run.commitToFault(instanceId);
     if (!(await createAutoScaling(run.autoScaling, REAL).terminate(instanceId)))
       return unsure(`${instanceId} has left its group`);
     const drained = await awaitHook(run, victim, faultAt);
@@ -133,6 +133,7 @@ export async function watch(run: Drill): Promise<Result> {
     run.showProgress(
       `cause your fault now${caller ? `, but not on ${caller.instanceId}, which sends the requests` : ""}`,
     );
+    run.ongoing = "Drover continues to repair any fault that you have caused: drover status";
     const findFault = async (): Promise<Result> => {
       const state = await readState(run);
       const gone = before.members.find(({ instanceId }) => !hasMember(state, instanceId));

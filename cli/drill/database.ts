@@ -60,6 +60,7 @@ export async function database(run: Drill): Promise<Result> {
     "Drover would not replace the node",
   );
   await recheckVictim(run, await requireHealthy(run), first);
+  run.ongoing = `the replacement of ${first.instanceId} may continue: drover history ${first.instanceId} --follow`;
   const replaced = await replace(run, table, first.instanceId, {
     why: WHY,
     seconds: run.withinSeconds,

@@ -31,6 +31,9 @@ export function isDrillJob({ jobId }: JobRef): boolean {
   return DRILL_JOB.test(jobId);
 }
 
+/** The last line of progress is repeated after so long without a new one. */
+const REPEAT_SECONDS = 20;
+
 /** One run of one drill. A drill refuses by throwing a `UserError`, which is reported as "could not check". */
 export class Drill extends Verification {
   declare readonly options: DrillOptions;
@@ -40,9 +43,12 @@ export class Drill extends Verification {
   readonly ec2 = new EC2Client({});
   readonly nodeCache = createClusterCache();
   readonly listServices = createServicesReader();
+  /** What continues in the cluster if the drill is interrupted now. */
+  ongoing = "this drill has caused no fault";
   readonly #name: string;
   readonly #startedAt = REAL.now();
   #lastProgress = "";
+  #repetition: NodeJS.Timeout | undefined;
 
   constructor(
     name: string,
@@ -65,10 +71,21 @@ export class Drill extends Verification {
     throw new UserError(`the drill also needs ${address} and ${token}`);
   }
 
-  /** Prints a line to standard error, unless it repeats the last one. */
+  /** Prints a line to standard error, unless it is the last one. A timer repeats it, so that no wait is silent. */
   showProgress(text: string): void {
     if (text === this.#lastProgress) return;
     this.#lastProgress = text;
+    this.#printProgress(text);
+    this.#repeatProgress();
+  }
+
+  #repeatProgress(): void {
+    clearInterval(this.#repetition);
+    const repeat = (): void => this.#printProgress(`${this.#lastProgress} (still waiting)`);
+    this.#repetition = setInterval(repeat, REPEAT_SECONDS * 1_000).unref();
+  }
+
+  #printProgress(text: string): void {
     printError(`${`+${secondsSince(this.#startedAt)}s`.padStart(7)}  ${this.#name}: ${text}`);
   }
 
@@ -88,23 +105,37 @@ export class Drill extends Verification {
    */
   async ask(question: string): Promise<string | undefined> {
     if (!process.stdin.isTTY) return undefined;
+    clearInterval(this.#repetition);
     printError(question);
     const lines = createInterface({ input: process.stdin, signal: this.signal });
     const timer = setTimeout(() => lines.close(), this.withinSeconds * 1_000);
     const { value } = await lines[Symbol.asyncIterator]().next();
     clearTimeout(timer);
     lines.close();
+    this.#repeatProgress();
     this.signal.throwIfAborted();
     return value?.trim();
   }
 
+  /** The last step before the call that ends an instance. @throws if the drill has been interrupted. */
+  commitToFault(instance: string): void {
+    this.signal.throwIfAborted();
+    this.ongoing = `the termination and replacement of ${instance} continue: drover history ${instance} --follow`;
+  }
+
   /** Terminates an instance without a shutdown of its operating system. */
   async cutPower(instance: string): Promise<void> {
-    this.signal.throwIfAborted();
+    this.commitToFault(instance);
     await this.ec2.send(
       new TerminateInstancesCommand({ InstanceIds: [instance], SkipOsShutdown: true }),
     );
     this.showProgress(`EC2 is terminating ${instance} without a shutdown`);
+  }
+
+  override async cleanUp(): Promise<Result[]> {
+    if (this.signal.aborted) this.showProgress(this.ongoing);
+    this.showProgress("cleaning up");
+    return super.cleanUp().finally(() => clearInterval(this.#repetition));
   }
 }
 

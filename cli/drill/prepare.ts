@@ -20,6 +20,7 @@ import { faultsOf, POLL_SECONDS, readState, type State } from "./state.ts";
 
 /** Connects, removes what a killed drill has left, and requires a healthy cluster. */
 export async function begin(run: Drill): Promise<State> {
+  run.showProgress("connecting, and reading the cluster");
   requireOk(await checkConnection(run, ["consul", "vault"]), "there is no connection");
   const left = await listJobs(run.api("nomad"), `ID matches "${DRILL_JOB.source}"`);
   if (left[0] && !run.options.hasLease)
@@ -85,6 +86,7 @@ export async function startService(run: Drill, notOn: readonly string[] = []): P
     ...(run.config.platform?.ingress && { ingress: awaitRoutes }),
   };
   for (const [path, check] of Object.entries(paths)) {
+    run.showProgress(`calling the test service by its ${path}`);
     const { state, text } = await check(run);
     run.passed.set(path, state === "ok");
     run.showProgress(state === "ok" ? text : `sending no requests to the ${path}: ${text}`);

@@ -26,6 +26,7 @@ import { readInstancesOf } from "../instances.ts";
 import { REAL } from "../servers.ts";
 import { openThroughServer } from "../verify/connection.ts";
 import { type Drill, isDrillJob, secondsSince } from "./drill.ts";
+import { isBrokenSample } from "./local.ts";
 
 /** How often the whole cluster is read, and so the precision of the printed times. */
 export const POLL_SECONDS = 5;
@@ -131,7 +132,8 @@ export function faultsOf(run: Drill, state: State): Fault[] {
     }
   }
   for (const row of state.services) {
-    const isExempt = isDrillJob(row) ? row.jobId !== run.id : row.mayBeDown;
+    const mayBeDown = row.mayBeDown || (run.options.isSimulated && isBrokenSample(row));
+    const isExempt = isDrillJob(row) ? row.jobId !== run.id : mayBeDown;
     if (isExempt || isFullyHealthy(row)) continue;
     const text = `${groupName({ ...row, name: row.group })} has ${row.healthy} of ${row.desired} healthy replicas`;
     faults.push({ kind: "replicas", text });

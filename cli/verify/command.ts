@@ -1,9 +1,10 @@
 import { type Command, InvalidArgumentError } from "commander";
 import type { Config } from "../../core/contracts/config/index.ts";
 import { nodePoolsOf } from "../../core/contracts/config/platform.ts";
+import { LOCAL_STACK } from "../../core/contracts/local-stack.ts";
 import { Duration } from "../../core/contracts/util/time.ts";
 import { UserError } from "../../views/errors.ts";
-import { busOption, configOption, tableOption } from "../deployment.ts";
+import { busOption, configOption, isLocal, tableOption } from "../deployment.ts";
 import { printError } from "../output.ts";
 import type { Options } from "./verification.ts";
 
@@ -42,6 +43,20 @@ export function choosePool(config: Config, { nodePool }: Options): string {
   if (pool && pools.includes(pool)) return pool;
   throw new UserError(`there is no node pool ${pool}: choose from ${pools.join(", ")}`);
 }
+
+/** Whether the deployment is that of `drover local`. An emulator of AWS has a local endpoint, too. */
+export function isLocalStack({ name }: Config, variables: NodeJS.ProcessEnv): boolean {
+  return isLocal(variables) && name === LOCAL_STACK.deployment;
+}
+
+/** Whether Nomad is the local stack's model, which runs no tasks. */
+export function isNomadModel(variables: NodeJS.ProcessEnv): boolean {
+  const model = variables[LOCAL_STACK.nomadModelVariable];
+  return Boolean(model) && model === variables.NOMAD_ADDR;
+}
+
+export const SIMULATED_NOTICE =
+  "This is drover local: the machines, the containers and their requests are simulated.";
 
 const SIGNALS = ["SIGINT", "SIGTERM", "SIGHUP"] as const;
 

@@ -45,8 +45,9 @@ export async function withTestTraffic(
   const isComplete = (await run.until(readCalls)).state === "ok";
   if (isComplete) answers.push(...calls);
   const failed = answers.filter((answer) => answer !== PASSED);
+  const kind = run.options.isSimulated ? "simulated requests" : "requests";
   const text = [
-    `${result.text}; ${failed.length} of ${answers.length} requests failed`,
+    `${result.text}; ${failed.length} of ${answers.length} ${kind} failed`,
     failed.length > 0 ? `, such as: ${failed[0]}` : "",
     isComplete ? "" : "; the calls by name are not counted, since their task was lost",
   ].join("");

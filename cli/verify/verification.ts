@@ -21,6 +21,8 @@ export interface Options {
   readonly table?: string;
   readonly bus?: string;
   readonly json?: boolean;
+  /** Whether the cluster is that of `drover local`, which runs no tasks and simulates the requests. */
+  readonly isSimulated?: boolean;
 }
 
 /** A check, which yields one line of the output. If it throws, it is reported as "could not check". */

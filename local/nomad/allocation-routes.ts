@@ -65,18 +65,21 @@ export function readUsage(call: Call): Reply {
   return { value: { ResourceUsage: { CpuStats, MemoryStats } } };
 }
 
-/** The end of a log, as plain text. */
+/** A log from its `origin` and `offset` on, as plain text. */
 export function readLogs(call: Call): Reply {
   const { model, query } = call;
   const allocation = onClient(call, "read-logs", () => new Refusal(500, "Permission denied"));
   const task = query.get("task");
   if (allocation.starts === 0)
     throw new Refusal(404, `task "${task}" not started yet. No logs available`);
-  const lines = allocation.job.logs[query.get("type") === "stderr" ? "stderr" : "stdout"] ?? [];
-  const once = task === taskName(0) ? lines.map((line) => `${line}\n`).join("") : "";
+  const { job, stdout = job.logs.stdout } = allocation;
+  const lines = (query.get("type") === "stderr" ? job.logs.stderr : stdout) ?? [];
+  const once = task === taskName(0, job) ? lines.map((line) => `${line}\n`).join("") : "";
   let { starts } = allocation;
   const all = Buffer.from(once.repeat(starts));
-  const body = all.subarray(Math.max(0, all.length - Number(query.get("offset")))).toString();
+  const offset = Number(query.get("offset"));
+  const start = query.get("origin") === "end" ? Math.max(0, all.length - offset) : offset;
+  const body = all.subarray(start).toString();
   const more = (send: (text: string | null) => void) =>
     model.onAllocationChange((changed) => {
       if (changed !== allocation) return;
@@ -149,6 +152,6 @@ function resourcesJson(job: ModelJob): object {
   };
 }
 
-function byTask({ tasks }: ModelJob, value: object): object {
-  return Object.fromEntries(tasks.map((_, index) => [taskName(index), value]));
+function byTask(job: ModelJob, value: object): object {
+  return Object.fromEntries(job.tasks.map((_, index) => [taskName(index, job), value]));
 }

@@ -113,7 +113,10 @@ const ROUTES: readonly Route[] = [
   { path: /^\/v1\/job\/(.*)\/deployment$/, methods: { GET: jobs.readDeployment } },
   { path: /^\/v1\/job\/(.*)\/deployments$/, methods: { GET: readJobDeployments } },
   { path: /^\/v1\/job\/(.*)\/scale$/, methods: { GET: jobs.readScaling, ...write(jobs.scaleJob) } },
-  { path: /^\/v1\/job\/(.*)$/, methods: { GET: jobs.readJob, DELETE: jobs.stopJob } },
+  {
+    path: /^\/v1\/job\/(.*)$/,
+    methods: { GET: jobs.readJob, DELETE: jobs.stopJob, ...write(jobs.registerJob) },
+  },
   {
     path: /^\/v1\/volume\/csi\/(.*)$/,
     methods: { GET: volumes.readVolume, PUT: volumes.registerVolume },

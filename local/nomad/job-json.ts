@@ -35,6 +35,7 @@ const Constraints = z
   .default([]);
 
 const Task = z.object({
+  Name: z.string().optional(),
   Config: z.object({ image: z.string().optional() }).optional(),
   CSIPluginConfig: z.object({}).nullish(),
   KillTimeout: Seconds,
@@ -147,7 +148,8 @@ function inputOf(
     neverHealthy: meta[MODEL_META.neverHealthy] === "true",
     healthyDeadlineSeconds: Update.HealthyDeadline,
     updateMinHealthySeconds: Update.MinHealthyTime,
-    tasks: group.Tasks.map(({ KillTimeout = 5, ShutdownDelay = 0 }) => ({
+    tasks: group.Tasks.map(({ Name, KillTimeout = 5, ShutdownDelay = 0 }) => ({
+      name: Name,
       killTimeoutSeconds: KillTimeout,
       shutdownDelaySeconds: ShutdownDelay,
     })),
@@ -278,7 +280,7 @@ function groupJson(job: ModelJob, own: readonly object[]): object {
       }),
       Driver: "docker",
       KillTimeout: task.killTimeoutSeconds * 1e9,
-      Name: taskName(index),
+      Name: taskName(index, job),
       Resources: { CPU: job.cpu / job.tasks.length, MemoryMB: job.memoryMb / job.tasks.length },
       ShutdownDelay: task.shutdownDelaySeconds * 1e9,
       ...(job.needs.includes("vault") && { Vault: { Cluster: "default" } }),
@@ -303,8 +305,8 @@ function rescheduleJson({ reschedule }: ModelJob): object {
   };
 }
 
-export function taskName(index: number): string {
-  return `t${index || ""}`;
+export function taskName(index: number, job?: ModelJob): string {
+  return job?.tasks[index]?.name ?? `t${index || ""}`;
 }
 
 function metaOf(job: ModelJob): Record<string, string> {

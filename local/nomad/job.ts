@@ -1,4 +1,6 @@
 interface ModelTask {
+  /** @default `t`, `t1` and so on */
+  readonly name?: string | undefined;
   readonly killTimeoutSeconds: number;
   readonly shutdownDelaySeconds: number;
 }

@@ -306,6 +306,8 @@ export interface ModelAllocation {
   startedAt?: Date;
   /** How often its tasks have been started. */
   starts: number;
+  /** What its first task has written, if that task is simulated. @default the job's `logs` */
+  stdout?: string[];
   /** The last ten of each task. */
   events: readonly TaskEvent[];
 }

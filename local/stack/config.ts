@@ -19,6 +19,7 @@ import { Rotate, type Rotation } from "../../core/contracts/config/rotation.ts";
 import { Triggers } from "../../core/contracts/config/runbooks.ts";
 import { respell } from "../../core/contracts/config/spellings.ts";
 import { GroupName, InstanceId } from "../../core/contracts/ids.ts";
+import { LOCAL_STACK } from "../../core/contracts/local-stack.ts";
 import { describeIssues } from "../../core/contracts/util/issues.ts";
 import { readTextFile } from "../../core/contracts/util/text-file.ts";
 import type { Failure } from "../machines/world.ts";
@@ -176,7 +177,7 @@ export function functionConfig(
   servers: ServerSections,
 ): Config {
   const config = {
-    name: "local",
+    name: LOCAL_STACK.deployment,
     account: LOCAL_ACCOUNT,
     region: "eu-central-1",
     vpc: {

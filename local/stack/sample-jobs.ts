@@ -1,4 +1,5 @@
 import { isHybrid } from "../../core/contracts/ids.ts";
+import { LOCAL_STACK } from "../../core/contracts/local-stack.ts";
 import { plusSeconds } from "../clock.ts";
 import type { ModelCluster } from "../cluster.ts";
 import type { JobInput } from "../nomad/job.ts";
@@ -28,9 +29,9 @@ export function registerSampleJobs(cluster: ModelCluster): void {
   // Its charts show these deployments.
   for (const minutesAgo of [6_000, 500, 35]) run({ ...web, id: "web", count: 4 }, minutesAgo);
   run({ id: "logs", group: "agent", type: "system", stopTakesSeconds: 2 });
-  run({ id: "reports", group: "worker", memoryMb: 512_000 });
+  run({ id: LOCAL_STACK.brokenSamples.unplaced, group: "worker", memoryMb: 512_000 });
   run({
-    id: "checkout",
+    id: LOCAL_STACK.brokenSamples.crashing,
     group: "app",
     meta,
     crash: { afterSeconds: 2, isOutOfMemory: true },

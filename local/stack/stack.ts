@@ -5,6 +5,7 @@ import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { DynamoDBClient } from "@aws-sdk/client-dynamodb";
 import type { ServerKind } from "../../core/clients/http/variables.ts";
+import { LOCAL_STACK } from "../../core/contracts/local-stack.ts";
 import { ENVIRONMENT } from "../../core/contracts/names.ts";
 import type { Metrics } from "../../core/engine/ports/index.ts";
 import { createNodeTable } from "../aws/dynamodb.ts";
@@ -27,6 +28,7 @@ import {
 import { type Functions, startFunctions } from "./functions.ts";
 import type { OwnSecrets, RealServers } from "./real-servers.ts";
 import { assertRotatable, connectRealSide, startServers } from "./servers.ts";
+import { simulateTestRequests } from "./test-requests.ts";
 
 export interface LocalStackOptions {
   readonly config: LocalConfig;
@@ -117,6 +119,7 @@ export async function startLocalStack(options: LocalStackOptions): Promise<Local
   );
   addGroups(cluster, config);
   addSite(cluster, config);
+  simulateTestRequests(cluster.nomad);
   // Timers fire in order, and each machine has set one to start its Consul agent.
   await pause(1);
   cluster.consul.members.joinAll();
@@ -163,7 +166,7 @@ function awsEnvironment(endpoint: string, region: string, accessKeyId: string) {
 
 /**
  * What leads `drover nodes`, and the command lines of Nomad, Consul and Vault, to the models, with tokens
- * that may read. Of real servers there is nothing in it: who has their variables has them already.
+ * that may read, and submit a drill's jobs. Of real servers there is nothing in it: who has their variables has them already.
  */
 function serverEnvironment(
   { nomad, consul, vault }: ModelCluster,
@@ -173,11 +176,12 @@ function serverEnvironment(
   vault.putPolicy("reader", 'path "sys/storage/raft/autopilot/state" { capabilities = ["read"] }');
   return {
     ...(!real.nomad && {
+      [LOCAL_STACK.nomadModelVariable]: addresses.nomad,
       NOMAD_ADDR: addresses.nomad,
       NOMAD_TOKEN: nomad.createToken({
         node: "read",
         operator: "read",
-        namespaces: { "*": ["read-job", "read-logs"] },
+        namespaces: { "*": ["read-job", "read-logs", "submit-job"] },
       }),
     }),
     ...(!real.consul && {

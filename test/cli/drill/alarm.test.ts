@@ -1,8 +1,8 @@
 import { CloudWatchClient } from "@aws-sdk/client-cloudwatch";
-import { expect, it, vi } from "vitest";
+import { expect, it, onTestFinished, vi } from "vitest";
 import { severityOf } from "../../../core/contracts/alarms.ts";
 import { alarmsOf } from "../../../infra/constructs/alarm-table.ts";
-import { EXAMPLE, startDrills, typing } from "./world.ts";
+import { EXAMPLE, pressCtrlC, startDrills, typing } from "./world.ts";
 
 const TOPIC = "arn:aws:sns:eu-central-1:111111111111:drill-alarms";
 const PAGER = `${TOPIC}-urgent`;
@@ -53,6 +53,19 @@ it("passes when a person types both codes, which the command does not show", asy
   expect(stderr).toMatch(/pages whoever is on call.*not the alarm's code/s);
   for (const what of ["alarm", "notification"])
     expect(stderr).not.toContain(codeFor(`${what}'s code`));
+});
+
+it("says what it waits for, and after Ctrl-C that the messages are on their way", async () => {
+  const { world, drill } = await withAlarms();
+  vi.useFakeTimers({ toFake: ["setInterval", "clearInterval"] });
+  onTestFinished(() => void vi.useRealTimers());
+  world.clock.in(1, () => {
+    vi.advanceTimersByTime(20_000);
+    pressCtrlC();
+  });
+  const { code, stderr } = await drill("alarm", "--yes");
+  expect(code).toBe(130);
+  expect(stderr).toMatch(/has yet to send \(still waiting\).*may still arrive/s);
 });
 
 it("sends nothing without consent", async () => {

@@ -1,4 +1,5 @@
 import { readFileSync, writeFileSync } from "node:fs";
+import { EventBridgeClient } from "@aws-sdk/client-eventbridge";
 import { describe, expect, it, vi } from "vitest";
 import { createSetupFailures } from "../../../core/clients/aws/setup-failures.ts";
 import { modelSurroundings } from "../../../local/in-process.ts";
@@ -275,6 +276,25 @@ it("database refuses a volume in use, and one with a stopped job's file, until t
   );
   tasks.userFile = undefined;
   expect(await drill(...DATABASE, "--yes")).toMatchObject({ code: 0 });
+});
+
+it("a missing right to start runbooks is named before the first drill, if database needs it", async () => {
+  const { drill } = await startDrills();
+  const denial = new Error("you are not authorized to perform: events:PutEvents");
+  denial.name = "AccessDeniedException";
+  vi.spyOn(EventBridgeClient.prototype, "send").mockRejectedValue(denial);
+  expect(await drill("scale-in", ...DATABASE, "--yes")).toMatchObject(
+    refusal(/runbooks.principals/),
+  );
+  expect(await drill("scale-in")).toMatchObject(refusal(/pass --yes/));
+});
+
+it("a job that is named like a broken sample of drover local has to be healthy", async () => {
+  const { world, drill } = await startDrills();
+  world.nomad.registerJob({ id: "checkout", fault: "pull" });
+  expect(await drill("scale-in", "--yes", "--timeout", "5s")).toMatchObject(
+    refusal(/healthy cluster: checkout/),
+  );
 });
 
 it("bad input is refused before the first drill", async () => {

@@ -55,20 +55,13 @@ export class DrillTasks {
       const [path] = request.path.split("?");
       if (/^\/v1\/(var|kv|secret)\//.test(path))
         return answerOrRefuse(() => this.#store(method, path.replace("metadata", "data"), body));
-      const isSubmission = method === "POST" && path.startsWith("/v1/job/");
       const answer = await model.send({
         ...request,
-        path: isSubmission ? "/v1/jobs" : request.path.replace(/\bdc=[^&]*/, ""),
+        path: request.path.replace(/\bdc=[^&]*/, ""),
       });
       if (answer.status === 200 && path.includes("/fs/logs/"))
         return { ...answer, body: this.#logs.get(path.split("/").at(-1))?.join("\n") ?? "" };
-      // The model gives tasks names of its own.
-      return {
-        ...answer,
-        body: /\/drover-(drill|verify)/.test(path)
-          ? answer.body.replaceAll('"t":', '"verify":')
-          : answer.body,
-      };
+      return answer;
     };
     return { ...model, send };
   }
