@@ -8,9 +8,21 @@ import { explain } from "../views/errors.ts";
  * Prints a text without control characters, since it can contain untrusted names and messages. All output goes through this file.
  */
 export function print(text: string): void {
+  printLabelled(text, {});
+}
+
+/** The style of each label, such as a verdict or a block's title. */
+export type LabelStyles = Readonly<Record<string, Parameters<typeof styleText>[0]>>;
+
+/** As `print`, and colours the labels that begin a line. `NO_COLOR` and a pipe turn the colours off. */
+export function printLabelled(text: string, styles: LabelStyles): void {
+  const colour = (line: string): string => {
+    const [label, style] = Object.entries(styles).find(([each]) => line.startsWith(each)) ?? [];
+    return label && style ? `${styleText(style, label)}${line.slice(label.length)}` : line;
+  };
   showStatusLine();
   if (captured) captured.push(plain(text));
-  else console.log(plain(text));
+  else console.log(plain(text).replace(/^.+/gm, colour));
 }
 
 let captured: string[] | undefined;

@@ -1,5 +1,6 @@
 import { plain } from "../core/contracts/util/text.ts";
 import { wrap } from "./format-table.ts";
+import { printLabelled } from "./output.ts";
 
 /** A text with a command to paste. The command has a line of its own, and is never wrapped or cut. */
 export interface Advice {
@@ -16,8 +17,11 @@ export interface Block {
   readonly items: readonly (string | Advice)[];
   /** The command that has the details. */
   readonly command?: string;
+  /** Colours the title of a block that needs attention. */
+  readonly tone?: keyof typeof COLOURS | undefined;
 }
 
+const COLOURS = { warn: "yellow", bad: "red" } as const;
 const LINES = 30;
 const COLUMNS = 120;
 const TITLE_COLUMNS = 13;
@@ -25,6 +29,11 @@ const TITLE_COLUMNS = 13;
 const MAX_ITEM_LINES = 6;
 /** The lines reserved for each item with a command. A few problems with cause and command help more than many truncated ones. */
 const ADVICE_LINES = 4;
+
+export function printScreen(blocks: readonly Block[]): void {
+  const styles = blocks.map(({ title, tone }) => [title, tone ? ["bold", COLOURS[tone]] : "bold"]);
+  printLabelled(formatScreen(blocks), Object.fromEntries(styles));
+}
 
 /**
  * Fits the blocks into 30 lines of 120 columns. The longest block shrinks first: its items are truncated, then omitted.

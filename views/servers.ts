@@ -8,7 +8,7 @@ import {
   ServerHealth,
 } from "../core/contracts/stored/server-health.ts";
 import { PRODUCTS, TITLES } from "../core/contracts/stored/snapshots.ts";
-import type { SweepReport } from "../core/contracts/stored/table.ts";
+import { CODES, type SweepReport } from "../core/contracts/stored/table.ts";
 import { counted } from "../core/contracts/util/text.ts";
 import { formatTime, secondsBetween } from "../core/contracts/util/time.ts";
 import { distinctVersions } from "../core/contracts/versions.ts";
@@ -82,6 +82,11 @@ export function describeVersions(health: ServerHealth): string {
     return known.length > 0 ? `${role} ${known.join(", ")}` : [];
   });
   return parts.join("; ");
+}
+
+/** Whether a new cluster's first start has begun and not finished. Until it has, Drover lacks its tokens. */
+export function isFirstStartPending(start: FirstStartItem | undefined): boolean {
+  return start !== undefined && !start.completedAt && start.waiting?.code !== CODES.setUp;
 }
 
 /** What the function first-start is working on. */

@@ -6,7 +6,7 @@ import { checkCertificates } from "../doctor/certificates.ts";
 import { checkClient } from "../doctor/clients.ts";
 import { checkCluster } from "../doctor/cluster.ts";
 import { checkDeployment, findTable } from "../doctor/deployment.ts";
-import { conclude, printFinding, runCheck, type Subject } from "../doctor/finding.ts";
+import { conclude, printFinding, runCheck, type Subject, worstLast } from "../doctor/finding.ts";
 import { checkItems } from "../doctor/items.ts";
 import { checkLogins } from "../doctor/logins.ts";
 import { checkProbe } from "../doctor/probes.ts";
@@ -44,8 +44,8 @@ export function doctorCommand(): Command {
       "after",
       `
 It only reads. Each line is "ok", "wrong" or "could not check"; what is wrong has a command or a field that
-repairs it. A "note" is ok, and comes with advice. The last lines are the problems that "drover status" and the
-console list, too. What only Drover's functions can see, such as Nomad's answers inside the VPC,
+repairs it. A "note" is ok, and comes with advice. What is wrong comes last, with the problems that "drover status" and
+the console list, too. What only Drover's functions can see, such as Nomad's answers inside the VPC,
 comes from the last sweep.
 
 Exit codes:
@@ -97,7 +97,7 @@ async function doctor(options: Options): Promise<void> {
     : [];
   // The cluster's current problems come last, where the reader sees them without scrolling.
   const all = [...findings, ...(await Promise.all([...subjects.map(runCheck), problems])).flat()];
-  if (!options.json) all.forEach(printFinding);
-  if (!options.json && !cluster && !options.client) print(`\n${CLIENTS_UNCHECKED}`);
+  if (!options.json && !cluster && !options.client) print(`${CLIENTS_UNCHECKED}\n`);
+  if (!options.json) worstLast(all).forEach(printFinding);
   conclude(all, options.json);
 }

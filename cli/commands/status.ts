@@ -1,6 +1,7 @@
 import { Command } from "commander";
 import { readDataWarnings } from "../../core/clients/aws/local-data.ts";
 import { createFirstStartRecord } from "../../core/clients/aws/records.ts";
+import type { FirstStartItem } from "../../core/contracts/stored/first-start.ts";
 import type { NodeItem } from "../../core/contracts/stored/node-item.ts";
 import type { RunItem } from "../../core/contracts/stored/run-item.ts";
 import { CODES } from "../../core/contracts/stored/table.ts";
@@ -11,7 +12,7 @@ import { failingNodes } from "../../views/failing-nodes.ts";
 import type { Columns } from "../../views/format.ts";
 import { outdatedLines, readOutdated } from "../../views/outdated.ts";
 import { progressOf } from "../../views/runs.ts";
-import { readServerHealth, startTitle } from "../../views/servers.ts";
+import { isFirstStartPending, readServerHealth, startTitle } from "../../views/servers.ts";
 import {
   readRuns,
   readSweepReport,
@@ -39,7 +40,7 @@ import { formatRows } from "../format-table.ts";
 import { readModes } from "../modes.ts";
 import { print } from "../output.ts";
 import { problemItems, readFromTable, readWithConfig } from "../problems.ts";
-import { type Advice, type Block, formatScreen } from "../screen.ts";
+import { type Advice, type Block, printScreen } from "../screen.ts";
 import {
   modeLines,
   poolLines,
@@ -80,9 +81,9 @@ async function status(options: Options): Promise<void> {
   const connection = await deployment.table();
   if (options.jobs) return printJobs(connection, options);
   if (options.json) return print(JSON.stringify(await readUnfinished(connection), null, 2));
-  if (!options.all) return print(formatScreen(await readBlocks(deployment, connection)));
+  if (!options.all) return printScreen(await readBlocks(deployment, connection));
   const records = await readUnfinished(connection);
-  for (const line of await firstStartLines(connection)) print(line);
+  for (const line of firstStartLines(await readFirstStart(connection))) print(line);
   const rows = records.map((record) => statusRow(record, new Date()));
   print(rows.length > 0 ? formatRows(COLUMNS, rows) : NO_NODES);
   for (const { text, command } of await localDataWarnings(
@@ -126,9 +127,13 @@ async function readBlocks(
     title: string,
     command: string,
     read: () => Promise<Block["items"]>,
+    readTone?: () => Promise<Block["tone"]>,
   ): Promise<Block> => {
-    const items = await read().catch((error: Error) => [`Not known: ${explain(error)}`]);
-    return { title, command, items };
+    try {
+      return { title, command, items: await read(), tone: await readTone?.() };
+    } catch (error) {
+      return { title, command, items: [`Not known: ${explain(error as Error)}`], tone: "warn" };
+    }
   };
   const [mode, records, ...others] = await Promise.all([
     block("Mode", "drover mode", async () =>
@@ -136,11 +141,13 @@ async function readBlocks(
     ),
     unfinished,
     block("Servers", "drover doctor", async () => {
-      const [health, sweep, start] = await Promise.all([
+      const [health, sweep, record] = await Promise.all([
         readServerHealth(connection),
         report,
-        firstStartLines(connection),
+        readFirstStart(connection),
       ]);
+      const start = firstStartLines(record);
+      if (isFirstStartPending(record)) return start;
       if (!health) return [...start, ...sweepLines(sweep, now)];
       // The servers' problems come first: when the servers are down, a waiting first start and a failing sweep are only
       // symptoms.
@@ -171,7 +178,12 @@ async function readBlocks(
       const [serviceList, open, { problems }] = await Promise.all([services, unfinished, list]);
       return serviceLines(serviceList, now, failingNodes(open), problems);
     }),
-    block("Problems", "drover doctor", async () => problemItems(await list)),
+    block(
+      "Problems",
+      "drover doctor",
+      async () => problemItems(await list),
+      async () => ((await list).problems.some(({ tone }) => tone === "bad") ? "bad" : "warn"),
+    ),
     block("Unplaced", "drover status --jobs", async () => {
       const { rows, note } = unplacedJobs(await readCapacity(connection), now);
       const lines = rows.map(
@@ -195,7 +207,7 @@ async function readBlocks(
     .toSorted((a, b) => forcedRank(b) - forcedRank(a) || +a.deadlineAt - +b.deadlineAt)
     .map((record) => progressLine(record, now));
   return [
-    isActing ? { title: mode.title, items: mode.items } : mode,
+    isActing ? { title: mode.title, items: mode.items } : { ...mode, tone: "warn" },
     ...others,
     nodes.length > 0
       ? { title: "In progress", items: nodes, command: "drover status --all, drover history NODE" }
@@ -260,9 +272,15 @@ async function printJobs(connection: TableConnection, { jobs, json }: Options): 
   if (note) print(note);
 }
 
+function readFirstStart({
+  documents,
+  table,
+}: TableConnection): Promise<FirstStartItem | undefined> {
+  return createFirstStartRecord(documents, table).get("first-start");
+}
+
 /** What the first start or a restore of the cluster waits for, if anything. */
-async function firstStartLines({ documents, table }: TableConnection): Promise<string[]> {
-  const start = await createFirstStartRecord(documents, table).get("first-start");
+function firstStartLines(start: FirstStartItem | undefined): string[] {
   const waiting = start?.waiting;
   if (!waiting || waiting.code === CODES.setUp) return [];
   return [

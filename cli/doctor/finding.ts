@@ -1,5 +1,5 @@
 import { explain } from "../../views/errors.ts";
-import { print } from "../output.ts";
+import { print, printLabelled } from "../output.ts";
 
 /** The state of what could not be checked. It is never taken for "ok". */
 export const unknown = "could not check";
@@ -42,10 +42,23 @@ export async function runCheck([about, check]: Subject): Promise<Finding[]> {
   return results.map((result) => ({ about, ...result }));
 }
 
-/** Prints a finding, and its fix below it. An "ok" finding with a suggestion is labelled "note". */
-export function printFinding({ state, about, text, fix, advice }: Finding): void {
-  const label = state === "ok" && fix ? "note" : state;
-  print(`${label.padEnd(unknown.length)}  ${about}: ${text}`);
+/** The labels, from the least to the most severe. */
+const STYLES = { ok: "green", note: "cyan", [unknown]: "yellow", wrong: "red" } as const;
+
+/** An "ok" finding with a suggestion is labelled "note". */
+function labelOf({ state, fix }: Finding): keyof typeof STYLES {
+  return state === "ok" && fix ? "note" : state;
+}
+
+/** Orders findings for a terminal, whose last lines are seen without scrolling. */
+export function worstLast(findings: readonly Finding[]): Finding[] {
+  return Object.keys(STYLES).flatMap((label) => findings.filter((each) => labelOf(each) === label));
+}
+
+/** Prints a finding, and its fix below it. */
+export function printFinding(finding: Finding): void {
+  const { about, text, fix, advice } = finding;
+  printLabelled(`${labelOf(finding).padEnd(unknown.length)}  ${about}: ${text}`, STYLES);
   for (const line of [fix, advice]) if (line) print(`${" ".repeat(unknown.length)}    ${line}`);
 }
 

@@ -16,6 +16,7 @@ import { readOnlyCluster } from "../../views/sources/watch.ts";
 import { reply, startScriptedServer } from "../helpers/scripted-server.ts";
 import { until } from "../helpers/wait.ts";
 import { drover } from "./in-process.ts";
+import { COLOUR_TERMINAL, pretendTerminal } from "./terminal.ts";
 
 const stack = await startLocalStack({ config: DEFAULT_LOCAL_CONFIG, sweepSeconds: 3_600 });
 const AlarmDescription =
@@ -65,6 +66,9 @@ it("status, the doctor and the console list the same problems, each with its cau
   const printed = (await drover(["doctor"], environment)).stdout;
   expect(printed).toMatch(/^note .*\n +\S/m);
   expect(printed, "a repair below an ok line").not.toMatch(/^ok .*\n +\S/m);
+  const labels = printed.match(/^(ok|note|could not check|wrong)/gm).join();
+  expect(labels).toMatch(/^(ok,)+(note,)+(could not check,)+(wrong,?)+$/);
+  expect(printed.trim().split("\n").at(-3).trim()).toBe(needs.at(-1).command);
 
   const { stdout } = await drover(["status"], environment);
   const block = /^Problems(.*?)→ drover doctor/ms.exec(stdout)[1];
@@ -75,6 +79,19 @@ it("status, the doctor and the console list the same problems, each with its cau
     }
     expect(block.split("\n").map((line) => line.trim())).toContain(command);
   }
+});
+
+it.each([
+  ["status", "\u001b[31mProblems"],
+  ["doctor", "\u001b[31mwrong"],
+])("%s uses colour in a terminal, but not with NO_COLOR or in a pipe", async (command, red) => {
+  stack.queues["drain-client"].deadLetters.send("{}");
+  const printed = async (NO_COLOR?: string) =>
+    (await drover([command], { ...environment, ...COLOUR_TERMINAL, NO_COLOR })).stdout;
+  expect(await printed()).not.toContain("\u001b");
+  pretendTerminal();
+  expect(await printed()).toContain(red);
+  expect(await printed("1")).not.toContain("\u001b");
 });
 
 async function doctorAbout(subject: RegExp, ...flags: string[]) {

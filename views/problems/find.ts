@@ -5,6 +5,7 @@ import { quoted } from "../../core/contracts/util/text.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { statusOf } from "../../core/nodes/status.ts";
 import type { DescribedNode } from "../node-states.ts";
+import { isFirstStartPending } from "../servers.ts";
 import type { Cluster } from "../sources/watch.ts";
 import { isStuck } from "../work.ts";
 import {
@@ -13,7 +14,7 @@ import {
   deploymentProblems,
   platformProblems,
 } from "./deployment.ts";
-import type { Problem } from "./problem.ts";
+import type { Problem, ProblemCode } from "./problem.ts";
 import { raftProblems, serverHealthProblems, startProblems } from "./servers.ts";
 import { dataProblems, lossProblems, serviceProblems, volumeProblems } from "./services.ts";
 
@@ -27,7 +28,7 @@ export function findProblems(
   now: Date,
 ): Problem[] {
   const { services, control } = cluster.sources;
-  const { short = [], data = [], losses = [], sweep } = control.value ?? {};
+  const { short = [], data = [], losses = [], sweep, start } = control.value ?? {};
   const others = [
     ...raftProblems(cluster),
     ...lossProblems(losses),
@@ -41,8 +42,23 @@ export function findProblems(
     ...nodes.flatMap((node) => nodeProblem(node, now) ?? []),
     ...alarmProblems(cluster),
   ].sort((a, b) => Number(b.tone === "bad") - Number(a.tone === "bad"));
-  return [...serverHealthProblems(cluster, now), ...startProblems(cluster), ...others];
+  const expected = isFirstStartPending(start) ? EXPECTED_IN_FIRST_START : [];
+  return [
+    ...serverHealthProblems(cluster, now),
+    ...startProblems(cluster),
+    ...others.filter(({ code }) => !expected.includes(code)),
+  ];
 }
+
+/** These follow from servers that are not set up, and from stacks that are deployed after the servers. */
+const EXPECTED_IN_FIRST_START: readonly ProblemCode[] = [
+  "servers",
+  "sweep",
+  "credential",
+  "missing-group",
+  "platform-job",
+  "alarm",
+];
 
 /** A bad outcome is listed for this long, unless it is dismissed. */
 const LISTED_SECONDS = 3_600;
