@@ -5,6 +5,7 @@ import { checkAddresses } from "../doctor/addresses.ts";
 import { checkCertificates } from "../doctor/certificates.ts";
 import { checkClient } from "../doctor/clients.ts";
 import { checkCluster } from "../doctor/cluster.ts";
+import { checkDeployable } from "../doctor/configuration.ts";
 import { checkDeployment, findTable } from "../doctor/deployment.ts";
 import { conclude, printFinding, runCheck, type Subject, worstLast } from "../doctor/finding.ts";
 import { checkItems } from "../doctor/items.ts";
@@ -65,6 +66,7 @@ async function doctor(options: Options): Promise<void> {
   const { table, modeOf, findings } = await findTable(config, named.table, file);
   const { cluster } = config;
   const subjects: Subject[] = [
+    ["configuration", () => checkDeployable(file)],
     ...(cluster
       ? checkCluster({ ...config, cluster }, file, table)
       : [["versions", () => checkMinimumNomad(process.env)] satisfies Subject]),

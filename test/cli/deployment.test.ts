@@ -89,6 +89,7 @@ it.each([
       stderr: expect.stringMatching(/can't read \S+missing/),
     });
   }
+  expect((await run("doctor --setup-only")).stdout).toMatch(/wrong +configuration: .*can't read/s);
 });
 
 const CHANGES = [
