@@ -46,6 +46,11 @@ export function printError(text: string): void {
   console.error(plain(text));
 }
 
+/** Says what a slow command is doing, if standard error is a terminal. */
+export function printActivity(text: string): void {
+  if (process.stderr.isTTY) printError(`${text} …`);
+}
+
 let hasStatusLine = false;
 
 /** In a terminal, shows a status line below the output until more is printed. Without a text, removes the status line. */

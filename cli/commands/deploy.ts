@@ -27,7 +27,7 @@ import { readDeployed } from "../plan/deployed.ts";
 import { describeUnusedVolumes } from "../plan/kept-volumes.ts";
 import { findPending } from "../plan/pending.ts";
 import { type Deployed, makePlan, type Plan } from "../plan/plan.ts";
-import { checkNotRefused, confirmLosses, formatPlan } from "../plan/report.ts";
+import { checkNotRefused, confirmLosses, printPlan } from "../plan/report.ts";
 import { printSteps, runSteps } from "../steps.ts";
 import { withToolkit } from "../toolkit.ts";
 
@@ -117,7 +117,10 @@ async function planAndDeploy(
   const plan = makePlan(deployed, { config, stacks });
   const wanted = await neededStacks(stacks, isOffline);
   print(`\n${summarize(wanted, config)}\n`);
-  if (!plan.isNew || plan.changes.length > 0) print(`${formatPlan(plan)}\n`);
+  if (!plan.isNew || plan.changes.length > 0) {
+    printPlan(plan);
+    print("");
+  }
   checkNotRefused(plan);
   const route = { deployed: deployed.stacks, ...(await findRoute(job, plan, wanted)) };
   if (dryRun) {

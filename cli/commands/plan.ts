@@ -4,9 +4,9 @@ import { readEarlierConfigFile } from "../../core/contracts/config/file.ts";
 import { UserError } from "../../views/errors.ts";
 import { readFindings, readStacks, synthesize } from "../deploy/assembly.ts";
 import { type Configured, checkAccount, configOption, findDeployable } from "../deployment.ts";
-import { print, printError } from "../output.ts";
+import { print, printActivity, printError } from "../output.ts";
 import { type Deployed, makePlan, type Revision } from "../plan/plan.ts";
-import { checkNotRefused, formatPlan } from "../plan/report.ts";
+import { checkNotRefused, printPlan } from "../plan/report.ts";
 import { withToolkit } from "../toolkit.ts";
 
 interface Options {
@@ -56,15 +56,9 @@ async function plan(path: string | undefined, options: Options): Promise<void> {
   const result = makePlan(deployed, wanted);
   const { verdict, changes, warnings, pending, isNew, isUpgrade, rolls, cost = null } = result;
   for (const warning of warnings) printError(`warning: ${warning}`);
-  print(
-    options.json
-      ? JSON.stringify(
-          { verdict, changes, warnings, pending, isNew, isUpgrade, rolls, cost },
-          null,
-          2,
-        )
-      : formatPlan(result),
-  );
+  const fields = { verdict, changes, warnings, pending, isNew, isUpgrade, rolls, cost };
+  if (options.json) print(JSON.stringify(fields, null, 2));
+  else printPlan(result);
   checkNotRefused(result);
   if (options.detailedExitcode && changes.length + pending.length > 0) process.exitCode = 2;
 }
@@ -74,6 +68,7 @@ async function readFiles(
   { config, file }: Configured,
 ): Promise<[Deployed, Revision]> {
   const earlier = readEarlierConfigFile(from);
+  printActivity(`Synthesizing ${from} and ${file}`);
   const { synthesizeBoth } = await import("../plan/files.ts");
   const [deployed, wanted] = synthesizeBoth(earlier.config, config);
   const uncompared = earlier.namedFiles
@@ -92,6 +87,7 @@ async function readAccount(deployment: Configured): Promise<[Deployed, Revision]
       "AWS does not confirm your credentials: log in, or compare two files with --from",
     );
   }
+  printActivity(`Synthesizing ${file}`);
   const wanted = await withToolkit(file, async (toolkit) => {
     const assembly = join(toolkit.folder, "cdk.out");
     await synthesize(toolkit, file, assembly);
@@ -101,6 +97,7 @@ async function readAccount(deployment: Configured): Promise<[Deployed, Revision]
       warnings: readFindings(assembly, "warning"),
     };
   });
+  printActivity(`Reading the deployment ${config.name}`);
   // Loaded lazily, since a plan of two files needs no AWS clients.
   const { readDeployed } = await import("../plan/deployed.ts");
   const deployed = await readDeployed(deployment, wanted.stacks);

@@ -2,13 +2,23 @@ import { counted, quoted } from "../../core/contracts/util/text.ts";
 import { UserError } from "../../views/errors.ts";
 import { wrap } from "../format-table.ts";
 import { ask } from "../input.ts";
+import { printLabelled } from "../output.ts";
 import type { Change, Verdict } from "./change.ts";
 import type { Plan } from "./plan.ts";
 
 const INDENT = " ".repeat(9);
 const TEXT_WIDTH = 100;
+const STYLES = { safe: "green", warning: "yellow", confirm: "magenta", refused: "red" } as const;
 
-export function formatPlan(plan: Plan): string {
+export function printPlan(plan: Plan): void {
+  const { verdict } = plan;
+  printLabelled(formatPlan(plan), {
+    ...STYLES,
+    [`Verdict: ${verdict}`]: ["bold", STYLES[verdict]],
+  });
+}
+
+function formatPlan(plan: Plan): string {
   const { changes, rolls, cost, isNew, verdict, pending } = plan;
   const lines = changes.map(
     ({ verdict, path, edit, effect }) =>

@@ -4,11 +4,15 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { CloudWatchClient } from "@aws-sdk/client-cloudwatch";
 import { PutParameterCommand, SSMClient } from "@aws-sdk/client-ssm";
+import { PutCommand } from "@aws-sdk/lib-dynamodb";
 import { createMessage, generateKey, revokeKey, sign } from "openpgp";
 import { afterAll, describe, expect, it, vi } from "vitest";
+import { connectTable } from "../../cli/deployment.ts";
 import { downloadVerified, releaseKey } from "../../cli/download.ts";
 import { readConfigFile } from "../../core/contracts/config/file.ts";
 import { caParameter } from "../../core/contracts/stored/certificates.ts";
+import { FIRST_START_ITEM } from "../../core/contracts/stored/first-start.ts";
+import { SWEEP_ITEM } from "../../core/contracts/stored/table.ts";
 import { softwareParameters } from "../../infra/machines/software.ts";
 import { runRedirected, startCliWorld } from "../helpers/cli.ts";
 import { drover } from "./in-process.ts";
@@ -96,6 +100,25 @@ it("drover nodes does not take the record of the first start for a node's", asyn
   const { stdout, stderr } = await drover(["nodes", "--config", FILE], world.environment);
   expect(stdout).toContain("i-0123456789abcdef0");
   expect(stderr).not.toContain("can't be read");
+});
+
+it("status lists what follows from the first start only once that has finished", async () => {
+  const at = new Date().toISOString();
+  const waiting = { step: "wait for servers", why: "Consul has no leader", since: at };
+  const unread = [{ source: "nodes", why: "small/nomad-token must hold a token" }];
+  const run = (...args: string[]) => drover([...args, "--config", FILE], world.environment);
+  await run("mode", "pause", "--reason", "a test");
+  const { documents, table: TableName } = connectTable();
+  const put = (Item) => documents.send(new PutCommand({ TableName, Item }));
+  await put({ ...SWEEP_ITEM, version: 1, report: { at, unread } });
+
+  await put({ ...FIRST_START_ITEM, version: 1, waiting });
+  const { stdout } = await run("status");
+  expect(stdout).toMatch(/^Problems +The first start has not finished.*Drover is paused/ms);
+  expect(stdout).not.toMatch(/nomad-token|has no group/);
+
+  await put({ ...FIRST_START_ITEM, version: 1, waiting, completedAt: at });
+  expect((await run("status")).stdout).toMatch(/nomad-token.*^Problems.*has no group/ms);
 });
 
 it("the doctor says how far the first certificate has come, and names a deleted secret", async () => {

@@ -4,6 +4,7 @@ import { join } from "node:path";
 import { afterAll, expect, it } from "vitest";
 import { REPOSITORY } from "../../helpers/samples.ts";
 import { drover } from "../in-process.ts";
+import { COLOUR_TERMINAL, pretendTerminal } from "../terminal.ts";
 
 /** 0.4.0 has deployed it. Today's rules refuse its range. */
 const RELEASED = join(REPOSITORY, "test/fixtures/edits/released.yaml");
@@ -33,6 +34,17 @@ it("plan --from takes an old file whose range has to be aligned, and calls the r
     changes: [{ path: "cluster.network.cidr", from: "10.20.8.0/20", to: "10.20.16.0/20" }],
     pending: [],
   });
+});
+
+it("only in a terminal does the plan say that it is working, and colour its verdicts", async () => {
+  const file = join(folder, "aligned.yaml");
+  writeFileSync(file, ALIGNED);
+  const plan = () => drover(["plan", "--from", RELEASED, file], COLOUR_TERMINAL);
+  expect(JSON.stringify(await plan())).not.toMatch(/Synthesizing|u001b/);
+  pretendTerminal();
+  const { stdout, stderr } = await plan();
+  expect(stderr).toMatch(/^Synthesizing/);
+  for (const label of ["safe", "Verdict: safe"]) expect(stdout).toContain(`\u001b[32m${label}`);
 });
 
 it("plan --from compares the fields of an old file that can't be synthesized", async () => {
