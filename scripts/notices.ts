@@ -24,7 +24,9 @@ function readLibrary(folder: string): { title: string; text: string } {
   const read = (file: string): string => readFileSync(join(folder, file), "utf8").trim();
   const { name, version, license, author } = JSON.parse(read("package.json"));
   if (!PERMISSIVE.includes(license))
-    throw new Error(`${name} is under ${license}: list it in "dependencies" instead of bundling it`);
+    throw new Error(
+      `${name} is under ${license}: list it in "dependencies" instead of bundling it`,
+    );
   const files = readdirSync(folder).filter((file) => NOTICE_FILE.test(file));
   const credit = author ? `By ${author.name ?? author}. ` : "";
   const reference = `${credit}Published without a licence file: see https://spdx.org/licenses/${license}`;

@@ -107,7 +107,7 @@ it("status lists what follows from the first start only once that has finished",
   const waiting = { step: "wait for servers", why: "Consul has no leader", since: at };
   const unread = [{ source: "nodes", why: "small/nomad-token must hold a token" }];
   const run = (...args: string[]) => drover([...args, "--config", FILE], world.environment);
-  await run("mode", "pause", "--reason", "a test");
+  expect(await run("mode", "pause", "--direct", "--reason", "a test")).toMatchObject({ code: 0 });
   const { documents, table: TableName } = connectTable();
   const put = (Item) => documents.send(new PutCommand({ TableName, Item }));
   await put({ ...SWEEP_ITEM, version: 1, report: { at, unread } });

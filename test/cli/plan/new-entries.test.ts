@@ -87,7 +87,7 @@ it.each([
   [{ setup: { script: "#!/bin/sh\ntrue" } }, "warning"],
   [{ image: { parameter: "/images/base", owners: ["123456789012"] } }, "warning"],
   [{ join: { drivers: ["docker", "podman"] } }, "warning"],
-  [{ drain: { nomadOutage: "complete" } }, "warning"],
+  [{ drain: { ignoreSystemJobs: true } }, "warning"],
   [{ disruption: { rules: [{ job: "*", mayBeDown: true }] } }, "warning"],
   [{ patching: { maxAgeDays: 21 } }, "warning"],
   [{ scaling: {} }, "warning"],
