@@ -21,6 +21,7 @@ import { FUNCTION_NAMES } from "../../../core/contracts/functions.ts";
 import { ACCOUNT, harmless, REGION, REPOSITORY } from "../machinery/processes.ts";
 import { itDeploysAsPlanned } from "./deployments.ts";
 import { itKeepsVolumes } from "./kept-volume.ts";
+import { startLocal } from "./local-cluster.ts";
 import { copyRepository, npm, OF_NPM, pack, run } from "./tarball.ts";
 import { itCanBeUndone } from "./trial.ts";
 
@@ -92,6 +93,34 @@ it("plays the demo in real time", async () => {
 it.each(WAYS.slice(1))("%s starts the local stack", async (name) => {
   const timeline = await installs.get(name).drover("demo", "--story", "first-start");
   expect(timeline).toMatch(/Drover +\* .*set up and restored/s);
+});
+
+it.concurrent.for([
+  [WAYS[0][0], "scale-in"],
+  [WAYS[3][0], "power-loss"],
+])("%s runs the drill %s on a local cluster", async ([name, drill], { onTestFinished }) => {
+  const { folder, bin } = installs.get(name);
+  const { env, stop } = await startLocal(bin, SHELL);
+  onTestFinished(stop);
+  expect(await run(folder, env, bin, "drill", drill, "--yes")).toMatch(
+    /^ok .* of \d\d+ simulated requests failed/,
+  );
+});
+
+// The SDK loads its providers of credentials lazily, so they are chunks of their own.
+it("takes credentials from a profile", async ({ onTestFinished }) => {
+  const { folder, bin } = installs.get(WAYS[0][0]);
+  const local = await startLocal(bin, SHELL);
+  onTestFinished(local.stop);
+  const {
+    AWS_ACCESS_KEY_ID: AccessKeyId,
+    AWS_SECRET_ACCESS_KEY: SecretAccessKey,
+    ...env
+  } = local.env;
+  writeFileSync(join(folder, "keys"), JSON.stringify({ Version: 1, AccessKeyId, SecretAccessKey }));
+  writeFileSync(join(folder, "profiles"), "[profile ops]\ncredential_process = cat keys\n");
+  const withProfile = { ...env, AWS_CONFIG_FILE: "profiles", AWS_PROFILE: "ops" };
+  expect(await run(folder, withProfile, bin, "status")).toContain("3 of 3 in service");
 });
 
 // Both sources give the same files (see below), but npm puts a global package's dependencies elsewhere.
@@ -168,12 +197,21 @@ describe.concurrent("the package", () => {
     ]);
   });
 
+  it("has the SDK bundled with its licence, and leaves the CDK and OpenPGP.js to npm", () => {
+    const installed = readdirSync(join(folder, "node_modules"));
+    expect(installed).not.toContain("@aws-sdk");
+    expect(installed).toEqual(expect.arrayContaining(["aws-cdk-lib", "constructs", "openpgp"]));
+    const notices = readFileSync(join(home, "dist/THIRD-PARTY-NOTICES.txt"), "utf8");
+    expect(notices).toMatch(/^@aws-sdk\/client-ec2 [^=]*Apache License/m);
+    expect(notices).not.toMatch(/^(aws-cdk-lib|constructs|openpgp) /m);
+  });
+
   it("leaves the project's Node alone", () => {
     expect(readdirSync(join(folder, "node_modules/.bin"))).not.toContain("node");
   });
 
   it("has every function, and all that its modules import", async () => {
-    const modules = globSync("dist/{cli,console/server,infra,local,views}/**/*.js", { cwd: home });
+    const modules = globSync("dist/{chunks,cli,infra}/*.js", { cwd: home });
     const functions = FUNCTION_NAMES.map((name) => `dist/functions/${name}/index.mjs`);
     const script = `
       for (const path of ${JSON.stringify(modules)}) await import("./" + path);
