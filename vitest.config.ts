@@ -21,7 +21,7 @@ const LONG = [
   "test/rotate-tokens/{clocks,first-value,trouble,watch,wrapped-trouble}.test.ts",
   "test/run-runbook/{patching,roll,roll-cordon,roll-surge,roll-tasks,sequence}.test.ts",
   "test/scale-pools/{grow-with-many-jobs,large-cluster,rebalance,shrink}.test.ts",
-  "test/servers/{second-source,servers}.test.ts",
+  "test/servers/{protection,second-source,servers}.test.ts",
   "test/sweep/hooks.test.ts",
   "test/clients/aws/{limits,survey}.test.ts",
   "test/security/in-the-account.test.ts",

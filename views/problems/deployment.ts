@@ -77,6 +77,7 @@ function* sweepReportProblems({ config, sources }: Cluster, now: Date): Iterable
     const title = `The setup script of ${group} fails`;
     yield { code: "setup", tone: "bad", title, why, command: "drover deploy", since };
   }
+  for (const gap of sweep.failedLaunches ?? []) yield { code: "launches", tone: "bad", ...gap };
   for (const gap of isOverdue ? [] : (sweep.missingHooks ?? []))
     yield { code: "missing-hook", tone: "bad", ...gap };
   for (const gap of isOverdue ? [] : (sweep.coverage?.gaps ?? []))

@@ -28,6 +28,7 @@ export type ProblemCode =
   | "missing-group"
   | "missing-hook"
   | "setup"
+  | "launches"
   | "sweep"
   | "unwatched"
   | "site"
