@@ -12,6 +12,7 @@ const ABOUT: Readonly<Record<ProblemCode, string>> = {
   "dead-letters": "events",
   "missing-group": "deployment",
   "missing-hook": "deployment",
+  launches: "deployment",
   setup: "deployment",
   sweep: "sweep",
   unwatched: "nodes",

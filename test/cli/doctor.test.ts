@@ -126,11 +126,17 @@ it("counts the watched instances and names the cause for the others, as status d
   const { Item } = await documents.send(new GetCommand({ TableName, Key }));
   const gap = (title) => ({ title, why: "A cause.", command: "a repair" });
   const coverage = { inService: 12, watched: 9, awaited: 1, gaps: [gap(`Unwatched ${node.name}`)] };
-  const report = { ...Item.report, coverage, missingHooks: [gap("No hook")] };
+  const report = {
+    ...Item.report,
+    coverage,
+    missingHooks: [gap("No hook")],
+    failedLaunches: [gap("Failing")],
+  };
   await documents.send(new PutCommand({ TableName, Item: { ...Item, report } }));
   const { code, findings } = await examine();
   expect(code).toBe(1);
   expect(findings.filter(({ state }) => state === "wrong")).toMatchObject([
+    { text: "Failing: A cause.", fix: "a repair" },
     { text: "No hook: A cause.", fix: "a repair" },
     { text: `Unwatched ${node.name}: A cause.`, fix: "a repair" },
   ]);

@@ -73,7 +73,7 @@ export function networkOperations({ region, account, ec2 }: AwsModel): readonly 
     { PrivateIpAddress: "127.0.0.1", Groups: [{ GroupId: SERVERS_GROUP }] },
     ...ec2.list().map(({ privateIpAddress, tags }) => ({
       PrivateIpAddress: privateIpAddress,
-      Groups: [{ GroupId: `sg-${tags[GROUP_TAG] ?? "default"}` }],
+      Groups: [{ GroupId: `sg-${(tags[GROUP_TAG] ?? "default").slice(-17)}` }],
     })),
   ];
   return [
