@@ -1,3 +1,4 @@
+import { orUnread } from "../../core/cluster/failed-calls.ts";
 import { isDownOrDisconnected } from "../../core/cluster/identity.ts";
 import { groupName } from "../../core/cluster/job-names.ts";
 import type { Allocation, NomadNode } from "../../core/cluster/ports/cluster.ts";
@@ -47,7 +48,8 @@ export const prepare: DrainStep = {
     if (wait) return waitFor(PREPARING, ...wait);
     if (pass.plan.intents.some(({ reason }) => reason === "spot-interruption")) {
       const why = await limitedTo(SPOT.readSeconds, pass.ports.clock, () =>
-        keepSingleReplicasUp(pass, node),
+        // After a failed call the drain begins, since a retry would use up the time of all services.
+        orUnread(pass, keepSingleReplicasUp(pass, node)),
       );
       return why ? waitFor(PREPARING, SPOT.pollSeconds, why) : next;
     }
@@ -153,7 +155,7 @@ const SPOT = {
   /** Nomad has no deadline until the drain begins. So a wait ends this long before the tasks must stop, in case a pass is late. */
   marginSeconds: 15,
   /** The time for the requests of one pass. Together with `pollSeconds`, it fits into the margin. */
-  readSeconds: 10,
+  readSeconds: 5,
   pollSeconds: 2,
 } as const;
 
