@@ -37,7 +37,7 @@ const LONG = [
 const OUTSIDE_GATE = [
   "test/cli/demo-stories.test.ts",
   "test/cli/drill/{drills,tunnels}.test.ts",
-  "test/cli/plan/files.test.ts",
+  "test/cli/plan/{files,pull-request}.test.ts",
   "test/{drain-client/kept-crash,scenarios/kept-standby,scenarios/kept-downtime,scenarios/kept-volume-is-watched,simulation/kept}.test.ts",
   "test/drain-client/{admissions-at-once,cancelled-maintenance,outage-at-the-deadline}.test.ts",
   "test/run-runbook/{patching,roll}.test.ts",
@@ -45,8 +45,8 @@ const OUTSIDE_GATE = [
   "test/scenarios/{breaker-probe,budget,image-is-corrected,join-after-a-sealed-vault,kept-volumes}.test.ts",
   "test/scenarios/{database-host-in-a-network-cut,roll-has-a-way-back}.test.ts",
   "test/scenarios/kept-handover{,-sweep}.test.ts",
-  "test/scenarios/{new-instances-outlive-an-outage,own-image,setup-script}.test.ts",
-  "test/simulation/{convergence,deployments,rotations,season}.test.ts",
+  "test/scenarios/{failed-roll-is-reported,new-instances-outlive-an-outage,own-image,setup-script}.test.ts",
+  "test/simulation/{convergence,deployments,rolls,rotations,season}.test.ts",
 ];
 
 /** They replace modules, which takes Vite's module runner: each file in a process of its own. */
