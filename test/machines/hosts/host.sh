@@ -69,9 +69,12 @@ share() { join_cgroups && exec "$@"; }
 
 systemd_pid() { pgrep --parent "$(<"$home/pid")"; }
 
+# A shell waits for the command, since nsenter stops itself whenever its child is stopped. A shutdown stops and continues all
+# processes of the host, but can't continue nsenter, whose unreaped child would then keep the host from ending.
 run() {
-  exec nsenter --all --root --wd --target "$(systemd_pid)" \
-    env -i HOME=/root AWS_EC2_METADATA_DISABLED=true PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin "$@"
+  exec nsenter --no-fork --all --root --wd --target "$(systemd_pid)" \
+    env -i HOME=/root AWS_EC2_METADATA_DISABLED=true PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin \
+    sh -c '"$@"; exit' sh "$@"
 }
 
 cut() { kill -KILL "$(systemd_pid)"; }

@@ -1,6 +1,7 @@
 import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "vitest";
 import { isOlder } from "../differences.ts";
+import { runOn } from "../hosts/hosts.ts";
 import { allocationOf, api, inService, on, until } from "./cluster.ts";
 import { step } from "./requests.ts";
 import {
@@ -106,9 +107,12 @@ export function reboots() {
 }
 
 export async function reboot(id: string) {
+  // A command of Drover or of a test may be running at any shutdown, and must not block the reboot.
+  const command = runOn(id, "sleep 600");
   await on(
     id,
     "touch /run/before-reboot; systemd-run --on-active=1 --timer-property=AccuracySec=1 systemctl reboot",
   );
+  expect((await command).exitStatus).not.toBe(0);
   await until(() => on(id, "test ! -e /run/before-reboot; systemctl is-active nomad"));
 }
