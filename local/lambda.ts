@@ -1,4 +1,6 @@
 import { AsyncLocalStorage, AsyncResource } from "node:async_hooks";
+import { syncBuiltinESMExports } from "node:module";
+import timers from "node:timers";
 import type { Context } from "aws-lambda";
 import type { FunctionName } from "../core/contracts/functions.ts";
 import { timingsOf } from "../core/contracts/util/time.ts";
@@ -119,6 +121,9 @@ function installVirtualTimers(): void {
   globalThis.clearTimeout = new Proxy(clearTimeout, {
     apply: (real, _self, [timer]) => (timer instanceof VirtualTimer ? timer.cancel() : real(timer)),
   });
+  // middy imports the function for its timeout from the module.
+  Object.assign(timers, { setTimeout, clearTimeout });
+  syncBuiltinESMExports();
   AbortSignal.timeout = new Proxy(AbortSignal.timeout, {
     apply(real, self, [milliseconds]) {
       if (!running.getStore()) return Reflect.apply(real, self, [milliseconds]);
