@@ -5,8 +5,8 @@ import type { NomadNodeId } from "../contracts/ids.ts";
 import { secondsBetween } from "../contracts/util/time.ts";
 import { failsToStart, familyOf, isSameTaskGroup, works } from "./outcomes.ts";
 
-// An image is good if what was healthy on the old nodes is healthy on the new ones. docs/tasks/patching.md has the rules
-// for users.
+// An image is good if what was healthy on the old nodes is healthy on the new ones. docs/concepts/how-rolls-work.md has the
+// rules for users.
 
 /** Failures after which a batch job counts against an image. A single failure may be due to the job's input. */
 const BATCH_FAILURES = 2;

@@ -50,6 +50,7 @@ async function findProbeBreakerBlock(
   }
   const { unhealthy, windowSeconds } = policies.heal.breaker;
   const size = (await ports.autoScaling.group(group))?.desiredCapacity ?? 0;
+  // If many nodes fail their probes, the probe itself may be wrong, so only one node is replaced in each window.
   if (failures.length <= Math.max(MAX_COINCIDENT, nodesOf(unhealthy, size)) || mode !== "act")
     return undefined;
   const answer = await ports.breaker.ask("replace", group, nodeId, { most: 1, windowSeconds });

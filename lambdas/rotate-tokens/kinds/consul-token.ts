@@ -93,7 +93,7 @@ async function refuseIfTokenWritesServices(asOld: ApiHttp): Promise<void> {
     throw new PortError(
       "consul",
       "invalid",
-      `${why}. ${fix}: docs/concepts/how-rotations-work.md, "Consul agents"`,
+      `${why}. ${fix}: docs/tasks/rotate.md, "Consul agents"`,
     );
   }
 }
