@@ -91,7 +91,7 @@ export async function readUsage(
       ({ nodeId }) => (ended.has(nodeId) ? "gone" : "held"),
     );
     const useOf = (where: string, part: Roster, share: Share): BudgetUse => {
-      // Auto Scaling spreads a surge over the zones.
+      // Auto Scaling spreads a roll's extra instances over the zones.
       const surgeShare = Math.ceil((surge * part.size) / Math.max(1, location.roster.size));
       const serving = without([...gone, ...fallbacks], ignoringRollCordons(cordoned, part));
       const unavailable = countUnavailable(serving, held, self, surgeShare);

@@ -18,7 +18,7 @@ import { beginNodes } from "./waves.ts";
 
 /**
  * When Replace Nodes drains an outdated node, its services could land on other outdated nodes, and move again in the next roll.
- * So the run surges and cordons as a roll does. Unlike a roll, it replaces its nodes even if the surge fails.
+ * So the run adds extra instances and cordons as a roll does. Unlike a roll, it replaces its nodes even if those instances fail.
  */
 
 /**

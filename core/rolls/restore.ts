@@ -21,8 +21,8 @@ import { scalesIn, trackSurge } from "./surge.ts";
 import { lacksCapacity, surplusOf } from "./window.ts";
 
 /**
- * The last steps of a roll that has its outcome: remove the surge, move failing services off the new nodes, and lift the
- * cordon.
+ * The last steps of a roll that has its outcome: remove the extra instances, move failing services off the new nodes, and
+ * lift the cordon.
  */
 export const RESTORE: readonly RollStep[] = [
   followSurplus,
@@ -39,7 +39,7 @@ export const RESTORE: readonly RollStep[] = [
 ];
 
 const POLL_SECONDS = 5;
-/** The time limit for removing each surge instance. */
+/** The time limit for removing each extra instance. */
 const RESTORE_SECONDS = 3_600;
 /** If a node's drain has not begun within this time, the request is withdrawn and another node is tried. */
 const BEGIN_SECONDS = 180;
@@ -74,7 +74,7 @@ function withdrawIfStuck(node: RunNode, { record, surge, policies, now }: Roll):
   return isStuck ? { ...node, attempt: { ...attempt, withdrawnAt: now } } : node;
 }
 
-/** Restarts the time limit whenever a surge instance has been removed, and while Drover is paused. */
+/** Restarts the time limit whenever an extra instance has been removed, and while Drover is paused. */
 function trackProgress(roll: Roll): undefined {
   // A drain may lower the size at any moment, so the group is read after the drains.
   waitIfDraining(roll);
@@ -94,7 +94,7 @@ function isRestoreDue(roll: Roll): boolean {
 function waitIfDraining(roll: Roll): RunResult | undefined {
   const surplus = surplusOf(roll).find(({ isOver }) => !isOver);
   const state = `${surplus?.nodeId} ${surplus?.state ?? "asked"}`;
-  if (surplus) return again(POLL_SECONDS, "the surge instances have to be removed", state);
+  if (surplus) return again(POLL_SECONDS, "the extra instances have to be removed", state);
   const busy = roll
     .readEach("record", idsOf(roll.nodes.filter(({ isOver }) => !isOver)))
     .filter((record) => typeof record === "object")
@@ -103,7 +103,7 @@ function waitIfDraining(roll: Roll): RunResult | undefined {
 }
 
 /**
- * Lowers the size by the surge instances that are not in service. No drain may run meanwhile, since it could lower the size,
+ * Lowers the size by the extra instances that are not in service. No drain may run meanwhile, since it could lower the size,
  * too.
  */
 function cancelUnlaunchedSurge(roll: Roll): RunResult | undefined {
@@ -118,7 +118,7 @@ function cancelUnlaunchedSurge(roll: Roll): RunResult | undefined {
   roll.actions.push({ kind: "lower-size", to: isWanted ? to : undefined });
   return again(
     POLL_SECONDS,
-    "Auto Scaling has to cancel the surge instances that are not in service",
+    "Auto Scaling has to cancel the extra instances that are not in service",
   );
 }
 
@@ -134,8 +134,8 @@ function awaitDrains(roll: Roll): RunResult | undefined {
 }
 
 /**
- * Requests the drain and termination of one node, with a decrement while a surge is left. Nodes on which services fail go
- * first, then the newest of the fullest zones.
+ * Requests the drain and termination of one node, with a decrement while an extra instance is left. Nodes on which services
+ * fail go first, then the newest of the fullest zones.
  */
 function removeSurplus(roll: Roll): RunResult | undefined {
   const { now, record } = roll;
@@ -154,7 +154,7 @@ function removeSurplus(roll: Roll): RunResult | undefined {
   const replacements = replacementsOf(record)
     .toSorted((a, b) => b.since.getTime() - a.since.getTime())
     .flatMap(({ id }) => id ?? []);
-  // Auto Scaling may have replaced a failed surge instance since the run has stopped.
+  // Auto Scaling may have replaced a failed extra instance since the run has stopped.
   const later = removable.filter(
     (id) => ![...replacements, ...(record.known ?? [id])].includes(id),
   );
@@ -171,7 +171,7 @@ function removeSurplus(roll: Roll): RunResult | undefined {
     if (candidates.length === 0 || !scalesIn(roll) || roll.surge.maximum) return undefined;
     roll.updateSurge({ count: 0 });
     roll.notes.push(
-      "the surge instances stay until scale-in removes them, since removing one now would disturb a job",
+      "the extra instances stay until scale-in removes them, since removing one now would disturb a job",
     );
     return undefined;
   }

@@ -14,11 +14,11 @@ import { ageOf, hasDrainedAny, inProgress, lacksCapacity } from "./window.ts";
 /**
  * A roll raises its group's size by the width of its window (the number of nodes that it replaces at a time), so that
  * new nodes join before old ones drain. It adds one more instance for each drain that begins, up to twice that width.
- * The last old nodes are terminated with a decrement of the desired capacity, and restore.ts removes any surge that is
- * left at the end.
+ * The last old nodes are terminated with a decrement of the desired capacity, and restore.ts removes any extra instance
+ * that is left at the end.
  */
 
-/** Updates how much of the surge is left. Any decrease of the group's size counts against the surge, whoever has made it. */
+/** Updates how many extra instances are left. Any decrease of the group's size counts against them, whoever has made it. */
 export function trackSurge(roll: Roll): undefined {
   const { surge } = roll.record;
   if (!surge) return;
@@ -42,8 +42,8 @@ export function trackSurge(roll: Roll): undefined {
 export const RECHECK_SECONDS = 75;
 
 /**
- * The surge that a full group at its maximum needs before any node can drain; otherwise 0. Jobs that wait for capacity may fill
- * the first surge instance and keep it. So a roll that an operator has requested may add one more than `wanted`. For a CSI
+ * How many extra instances a full group at its maximum needs before any node can drain; otherwise 0. Jobs that wait for capacity
+ * may fill the first one and keep it. So a roll that an operator has requested may add one more than `wanted`. For a CSI
  * volume, instances are added one by one until one lands in the volume's zone.
  */
 export function surgeForCapacity(roll: Roll, wanted: number): number {
@@ -88,7 +88,7 @@ export function awaitsScaleOut(node: RunNode, roll: Roll, moreSeconds = 0): bool
   return known.length < (roll.read("size")?.maxSize ?? 0);
 }
 
-/** Whether the latest surge instance has landed in another zone than the node's. */
+/** Whether the latest extra instance has landed in another zone than the node's. */
 function hasMissedZone({ nodeId }: RunNode, { members }: SizedGroup, { surge }: Roll): boolean {
   const zoneOf = (id: string | undefined): string | undefined =>
     members.find(({ instanceId }) => instanceId === id)?.zone;
@@ -108,9 +108,8 @@ export function scalesIn({ config, groupName }: Roll): boolean {
 }
 
 /**
- * Without `capacity`, a surge only serves to give the services an up-to-date node to move to. A group with a scaling
- * policy does not surge:
- * the policy would scale in again, and terminate an instance of its own choice.
+ * Without `capacity`, an extra instance only serves to give the services an up-to-date node to move to. A group with a scaling
+ * policy gets none: the policy would scale in again, and terminate an instance of its own choice.
  */
 function maySurge(roll: Roll): boolean {
   if (hasCapacity(roll)) return true;
@@ -123,7 +122,7 @@ function canGrow({ hasWeights, suspendedProcesses }: SizedGroup): boolean {
   return !hasWeights && !suspendedProcesses.includes("Launch");
 }
 
-/** Why a roll would terminate its first old node before a new one is launched; undefined if it would surge. */
+/** Why a roll would terminate its first old node before a new one is launched; undefined if it would add an instance first. */
 export function whyNoSurge(roll: Roll): string | undefined {
   const group = roll.read("size");
   if (!group || !maySurge(roll) || !canGrow(group))
@@ -134,8 +133,8 @@ export function whyNoSurge(roll: Roll): string | undefined {
 }
 
 /**
- * Raises the group's size until the surge reaches `wanted`, as far as the maximum allows.
- * @param needed the surge that is required even if the group's maximum has to be raised for it.
+ * Raises the group's size until it has `wanted` extra instances, as far as the maximum allows.
+ * @param needed how many are required even if the group's maximum has to be raised for them.
  * @returns undefined when drains may begin.
  */
 export function raiseSize(roll: Roll, wanted: number, needed = 0): RunResult | undefined {
@@ -168,8 +167,8 @@ export function raiseSize(roll: Roll, wanted: number, needed = 0): RunResult | u
 }
 
 /**
- * The nodes of `next` to terminate with a decrement, since surge instances already replace them.
- * @param later how many outdated nodes are left after these, and need the surge, too.
+ * The nodes of `next` to terminate with a decrement, since extra instances already replace them.
+ * @param later how many outdated nodes are left after these, and need the extra instances, too.
  */
 export function toDecrement(roll: Roll, next: readonly NodeId[], later: number): InstanceId[] {
   const leaving = roll.nodes.filter(willDecrement);

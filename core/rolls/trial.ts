@@ -13,7 +13,7 @@ import { whyNoSurge } from "./surge.ts";
 import { hasBegunToDrain, hasDrainedAny, inProgress, keepsFallback } from "./window.ts";
 
 /*
- * A roll drains one old node, and then watches the new one for the request's `settle`. If the new one is a surge instance, the
+ * A roll drains one old node, and then watches the new one for the request's `settle`. If the new one is an extra instance, the
  * drained node stays meanwhile, cordoned, as the fallback to which its services can return. Its drain reads the trial's stage
  * from the run's record (`trialStageOf`), so the node also returns if the run ends in any other way.
  */

@@ -105,7 +105,7 @@ export function launchAhead(roll: Roll): RunResult | undefined {
   if (count === 0 || !isPastTrial(roll, group) || roll.now >= endOf(roll)) return undefined;
   const open = inProgress(roll);
   const draining = open.filter(hasBegunToDrain);
-  // Each surge instance has to take the place of an old node that is terminated with a decrement.
+  // Each extra instance has to take the place of an old node that is terminated with a decrement.
   const untried = pendingMembers(roll).filter(({ instanceId }) => !roll.node(instanceId));
   const wanted = Math.min(widthOf(roll, group) + draining.length, untried.length);
   const { desiredCapacity = 0, maxSize = 0 } = roll.read("size") ?? {};
@@ -114,7 +114,7 @@ export function launchAhead(roll: Roll): RunResult | undefined {
 }
 
 /**
- * Whether one of the next nodes is likely to drain, so that the first surge instance is not launched in vain. For later nodes,
+ * Whether one of the next nodes is likely to drain, so that the first extra instance is not launched in vain. For later nodes,
  * only the drain decides.
  */
 function mayNextLeave(roll: Roll, left: readonly GroupMember[], free: number): boolean {

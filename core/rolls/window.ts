@@ -54,7 +54,7 @@ export function hasDrainedAny({ nodes, surge }: Roll): boolean {
   return surge.trial?.drainedAt !== undefined || nodes.some(isReplaced);
 }
 
-/** Whether the roll's drains keep their instances, since the trial of a surge instance has not passed yet. */
+/** Whether the roll's drains keep their instances, since the trial of an extra instance has not passed yet. */
 export function keepsFallback({ surge: { trial } }: Roll): boolean {
   return trial !== undefined && !trial.hasPassed;
 }

@@ -21,7 +21,7 @@ const ROLL = "new-image";
 export const roll: Story = {
   opening: `
 1  A group of three gets a new image, and an operator asks Drover to roll it. The image has a fault: its
-   Nomad client does not start. So the surge instance never goes into service, and Drover stops.
+   Nomad client does not start. So the extra instance never goes into service, and Drover stops.
 `,
   stage: {
     instances: 3,

@@ -126,7 +126,7 @@ it.each([
   expect([world.autoScaling.group(GROUP).maxSize, world.seen.fewestHosts]).toEqual([2, 2]);
 });
 
-it("a stale answer about the size adds no second surge instance", async () => {
+it("a stale answer about the size adds no second extra instance", async () => {
   let before: unknown;
   let stale: unknown;
   const runPorts = (ports) => ({
@@ -170,7 +170,7 @@ it.each([
   expect(world.witness.drainsBegun.has(world.cluster.nodeId(world.first))).toBe(false);
 });
 
-it("removes the surge instance if the last node stays", async () => {
+it("removes the extra instance if the last node stays", async () => {
   const world = await outdated({
     group: { instances: 3 },
     policies: { events: { patienceSeconds: 600 } },
@@ -270,7 +270,7 @@ it("says so if no new node can be removed", async () => {
   expect(world.witness.drainsBegun.size).toBe(1);
 });
 
-it("can't be continued while it still removes its surge, and says so", async () => {
+it("can't be continued while it still removes its extra instances, and says so", async () => {
   const world = await outdated();
   const id = world.roll({ settle: "1h" });
   await world.until(() => world.run(id)?.nodes?.[0]?.isFallback);
@@ -328,7 +328,7 @@ it.each([
 
 it.each([
   ["removes another new node", ["wiki"], 2],
-  ["leaves the surge to shrinking", ["wiki", "blog"], 3],
+  ["leaves the extra instance to shrinking", ["wiki", "blog"], 3],
 ])("rather than restart a service on a new node, a roll %s", async (_, singles, size) => {
   const world = await outdated({
     policies: { capacity: {}, disruption: { singleReplica: "restart" } },

@@ -252,7 +252,7 @@ it("removes nothing while its pool is rolled", async () => {
   await world.clock.advance(5);
   ask(world, "Roll Group", { group: GROUP, instances: "all", settle: "20m" });
   await world.clock.advance(1_000);
-  expect([world.size(), world.decisions("did")], "with the roll's surge").toEqual([3, []]);
+  expect([world.size(), world.decisions("did")], "with the roll's extra instance").toEqual([3, []]);
   await world.until(() => world.members().length === 0);
 });
 

@@ -242,7 +242,7 @@ function overBudget(world: World, broken: Broken): void {
     if (!isVoluntary(taken)) return;
     // A roll keeps new work from its other outdated nodes for a while. What runs there goes on.
     const kept = world.unfinishedRuns().flatMap(({ cordon }) => cordon?.nodes ?? []);
-    // A surge instance stands in for the node that a roll has drained for its trial.
+    // An extra instance stands in for the node that a roll has drained for its trial.
     const fallbacks = world
       .unfinishedRuns()
       .flatMap(({ nodes = [], surge }) =>

@@ -76,7 +76,7 @@ const RunNode = z.object({
     .optional(),
   /** Set to `not-needed` once the node's instance has ended. See `withoutPairing` for the other states. */
   successor: Replacement.optional(),
-  /** A surge instance replaces the node, so its termination lowers the desired capacity. */
+  /** An extra instance replaces the node, so its termination lowers the desired capacity. */
   decrement: z.boolean().optional(),
   /** The node is drained, and its instance stays until the trial has passed. */
   isFallback: z.boolean().optional(),
@@ -179,7 +179,10 @@ export const RunItem = WorkItem.extend({
       isOver: z.boolean().optional(),
     })
     .optional(),
-  /** The instances that a roll adds to its group, so that new nodes join before old ones drain. */
+  /**
+   * The extra instances that a roll adds to its group, so that new nodes join before old ones drain. The field keeps its
+   * released name, although a surge otherwise means a second replica.
+   */
   surge: z
     .object({
       /** By how many the desired capacity is raised now. */
@@ -199,9 +202,9 @@ export const RunItem = WorkItem.extend({
       launchedAt: Instant.optional(),
       /** Somebody else has raised the desired capacity too. */
       hasGrown: z.boolean().optional(),
-      /** The group's new and missing instances, whoever has asked for them. A roll without a surge has them too. */
+      /** The group's new and missing instances, whoever has asked for them. A roll without extra instances has them too. */
       added: z.array(Replacement).readonly(),
-      /** The trial of a surge instance. Until it has passed, the roll's drains keep their instances as a fallback. */
+      /** The trial of an extra instance. Until it has passed, the roll's drains keep their instances as a fallback. */
       trial: z
         .object({
           /** When allocations began to move for the trial, and when their node was empty. */
@@ -315,7 +318,7 @@ export function requestKey(
   { attempt, nodeId }: Partial<Pick<RunNode, "attempt" | "nodeId">> = {},
 ): string {
   const run = `run/${id}${continued ? `/${continued}` : ""}`;
-  // A run that has stopped still removes its surge instances.
+  // A run that has stopped still removes its extra instances.
   const isSurplus = surge?.surplus?.some((each) => each.nodeId === nodeId);
   if (isSurplus) return `${run}/surplus${attempt?.withdrawnAt ? WITHDRAWN : ""}`;
   const again = attempt && attempt.number > 1 ? `/attempt-${attempt.number}` : "";

@@ -290,7 +290,7 @@ it("shows a roll as squares that change colour, and forced work above voluntary 
   await sees(card("Latest runs"), /Drain Nodes.*Roll Group/s);
   await inspect("runs");
   await page.keyboard.type("go");
-  // During its trial, the roll stays at the surge instance and the fallback.
+  // During its trial, the roll stays at the extra instance and the fallback.
   await sees(card("Pool batch"), /0 unavailable.*20 outdated(?=.*1 ready)(?=.*1 ineligible)/s);
   occupy(LEAVING, "export", 2);
   occupy(BATCH.at(-1) ?? "", "render", 1);
