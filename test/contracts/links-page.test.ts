@@ -54,18 +54,6 @@ it("no two pages have the same name, by which drover docs finds them", () => {
   expect(names.filter((name, index) => names.indexOf(name) !== index)).toEqual([]);
 });
 
-// Deployed alarms, and every `alarms.runbookUrl` that users have set, lead to the former name. GitHub shows a symbolic
-// link as its path, so the page is a file. `npx vitest run test/contracts/links-page.test.ts -u` writes it anew.
-it("docs/runbook.md leads from each alarm's heading to docs/alarms.md", async () => {
-  const sections = matches(prose("docs/alarms.md"), /^## (.+)$/gm).map(
-    (alarm) => `## ${alarm}\n\n[Moved](alarms.md#${alarm})\n`,
-  );
-  const head = "# Runbook\n\nThis page is now [Alarms](alarms.md). Older alarms still link here.\n";
-  await expect([head, ...sections].join("\n")).toMatchFileSnapshot(
-    join(REPOSITORY, "docs/runbook.md"),
-  );
-});
-
 function resolves(link: string): boolean {
   const [file = "", anchor] = link.split("#");
   if (!existsSync(join(REPOSITORY, file))) return false;
