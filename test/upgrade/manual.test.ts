@@ -10,10 +10,21 @@ import SECTIONS from "./sections.json" with { type: "json" };
 
 /** Alarms link to the first up to 0.2.0, and to the second since. */
 const ALARM_PAGES = ["docs/runbook.md", "docs/alarms.md"];
+/** 0.8.0 and the releases before it. docs/runbook.md has their alarms, and gets no new ones. */
+const RUNBOOK_RELEASES = [
+  "46bf06b",
+  "6faa4292",
+  "b70cf293",
+  "80edce7e",
+  "679557b5",
+  "0f91a187",
+  "864d9d44",
+  "bddcdec0",
+];
 /** An alarm's name is its anchor, after the name of its function if it has one. */
 const FUNCTION_PREFIX = new RegExp(`^(${FUNCTION_NAMES.join("|")})-`);
 
-describe.each(releases())("of $name", ({ read }) => {
+describe.each(releases())("of $name", ({ name: commit, read }) => {
   const recorded = (file: string, place: string): string[] =>
     read(file).flatMap(([each, ...names]) => (each === place ? names : []));
 
@@ -23,7 +34,8 @@ describe.each(releases())("of $name", ({ read }) => {
     for (const page of pages) expect(readManual(basename(page, ".md"))).toBe(readManual(page));
   });
 
-  it.each(ALARM_PAGES)("every alarm has its heading in %s", (page) => {
+  const alarmPages = RUNBOOK_RELEASES.includes(commit) ? ALARM_PAGES : ["docs/alarms.md"];
+  it.each(alarmPages)("every alarm has its heading in %s", (page) => {
     const headings = headingsOf(page);
     const anchors = recorded("deployed", "alarms").map((name) => name.replace(FUNCTION_PREFIX, ""));
     expect(anchors.length).toBeGreaterThan(20);
@@ -39,6 +51,7 @@ it("drover docs prints every section of 0.7.0", () => {
 it.each([
   ["leave-a-zone", "## Leave a sick zone"],
   ["docs/reference/certificates.md#renew-the-ca", "### Renew the CA"],
+  ["benchmarks#missed-targets", "## Missed targets"],
   ["healing-rules#the-disruption-budget", "## The disruption budget"],
 ])("the former %s opens at %s", (link, heading) => {
   expect(readManual(link).split("\n")[0]).toBe(heading);
