@@ -70,6 +70,7 @@ export async function startAwsFace(
     // A client that goes away in the middle needs no answer.
     serve(request, response).catch(() => response.destroy());
   }, port);
+  model.sqs.endpoint = address;
   return { endpoint: address, close };
 }
 

@@ -16,6 +16,8 @@ import { type Api, operation } from "./operations.ts";
 
 /** The account's queues. */
 export class SqsModel {
+  /** The start of the queues' URLs. The SDK sends a request to the host in its queue's URL. */
+  endpoint = "https://sqs.invalid";
   readonly #context: AwsContext;
   readonly #queues = new Map<string, Queue>();
 
@@ -39,6 +41,10 @@ export class SqsModel {
     const queue = this.#queues.get(name.split("/").at(-1) ?? name);
     if (queue) return queue;
     throw new AwsError("QueueDoesNotExist", "The specified queue does not exist.");
+  }
+
+  urlOf({ name }: Queue): string {
+    return `${this.endpoint}/${this.#context.account}/${name}`;
   }
 
   /** The queues that have this dead-letter queue. */
@@ -263,12 +269,14 @@ export function sqsApi({ sqs }: { readonly sqs: SqsModel }): Api {
         return { TaskHandle: "model" };
       }),
       operation(ListDeadLetterSourceQueuesCommand, ({ QueueUrl }) => ({
-        queueUrls: sqs.sourcesOf(sqs.queue(QueueUrl).arn).map(urlOf),
+        queueUrls: sqs.sourcesOf(sqs.queue(QueueUrl).arn).map((queue) => sqs.urlOf(queue)),
       })),
       operation(SendMessageBatchCommand, ({ QueueUrl, Entries = [] }) =>
         batch(Entries, (entry) => ({ Id: entry.Id, ...send(QueueUrl, entry) })),
       ),
-      operation(GetQueueUrlCommand, ({ QueueName }) => ({ QueueUrl: urlOf(sqs.queue(QueueName)) })),
+      operation(GetQueueUrlCommand, ({ QueueName }) => ({
+        QueueUrl: sqs.urlOf(sqs.queue(QueueName)),
+      })),
       // Like the next one, it gives all that it knows, whichever attributes are asked for.
       operation(ReceiveMessageCommand, ({ QueueUrl, MaxNumberOfMessages, VisibilityTimeout }) => ({
         Messages: sqs
@@ -299,10 +307,6 @@ export function sqsApi({ sqs }: { readonly sqs: SqsModel }): Api {
       }),
     ],
   };
-}
-
-function urlOf({ arn, name }: Queue): string {
-  return `https://sqs.invalid/${arn.split(":")[4]}/${name}`;
 }
 
 /** The SDK compares it. */

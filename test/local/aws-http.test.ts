@@ -6,7 +6,10 @@ import {
 } from "@aws-sdk/client-auto-scaling";
 import { TerminateInstancesCommand } from "@aws-sdk/client-ec2";
 import { PutEventsCommand } from "@aws-sdk/client-eventbridge";
-import { describe, expect, it } from "vitest";
+import { SQSClient } from "@aws-sdk/client-sqs";
+import { describe, expect, it, vi } from "vitest";
+import { redrive, sendDeadLetter } from "../../core/clients/aws/dead-letters.ts";
+import { openAwsClient } from "../../core/clients/aws/sdk.ts";
 import { startFaceWorld } from "../helpers/aws.ts";
 
 const GROUP = "nomad-clients";
@@ -73,4 +76,18 @@ it("EventBridge refuses a source that begins with aws.", async () => {
   const answer = await eventBridge.send(new PutEventsCommand({ Entries: [entry] }));
   expect(answer.FailedEntryCount).toBe(1);
   expect(answer.Entries?.[0]?.ErrorCode).toBe("NotAuthorizedForSourceException");
+});
+
+it("a function's client, which follows a queue's URL, sends and redrives a dead letter", async () => {
+  const { model, endpoint } = await startFaceWorld();
+  vi.stubEnv("AWS_ENDPOINT_URL", endpoint);
+  const dead = model.sqs.createQueue({ name: "dead" });
+  const queue = model.sqs.createQueue({
+    name: "work",
+    deadLetter: { queue: dead, maxReceiveCount: 3 },
+  });
+  const client = openAwsClient(SQSClient);
+  await sendDeadLetter(client, queue.arn, "poison", undefined);
+  await redrive(client, dead.arn);
+  expect([queue.bodies(), dead.bodies()]).toEqual([["poison"], []]);
 });
