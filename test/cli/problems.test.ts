@@ -12,6 +12,7 @@ import { DEFAULT_LOCAL_CONFIG } from "../../local/stack/config.ts";
 import { startLocalStack } from "../../local/stack/stack.ts";
 import { describeNodes } from "../../views/node-states.ts";
 import { alarmProblems } from "../../views/problems/deployment.ts";
+import { findProblems } from "../../views/problems/find.ts";
 import { readOnlyCluster } from "../../views/sources/watch.ts";
 import { reply, startScriptedServer } from "../helpers/scripted-server.ts";
 import { until } from "../helpers/wait.ts";
@@ -169,4 +170,15 @@ it("an alarm's severity and page follow from its name, whatever its description 
     { tone: "warn", command: "drover docs alarms group-short" },
     { tone: "bad", command: "drover docs alarms service-down" },
   ]);
+});
+
+it("an unfinished first start hides the alarms that follow from it, but not those that explain it", async () => {
+  const causes = ["local-first-start-start-held-up", "local-issue-certificates-aws-refused"];
+  const value = [...causes, "local-sweep-nomad-unavailable"].map((AlarmName) => ({ AlarmName }));
+  const cluster = readOnlyCluster(readConfigFile(file), connectTable(undefined), environment);
+  await cluster.sources.control.refresh();
+  Object.assign(cluster.sources.control.value, { start: { version: 1 } });
+  Object.assign(cluster.sources, { alarms: { value } });
+  const alarms = findProblems(cluster, [], new Date()).filter(({ code }) => code === "alarm");
+  expect(alarms.map(({ subject }) => subject.id).sort()).toEqual(causes);
 });

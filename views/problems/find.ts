@@ -1,3 +1,4 @@
+import { kindOfAlarm } from "../../core/contracts/alarms.ts";
 import { isServersGroup } from "../../core/contracts/config/cluster.ts";
 import { NEWS, type News } from "../../core/contracts/events/news.ts";
 import { type Lifecycle, lifecycleOf } from "../../core/contracts/lifecycle.ts";
@@ -42,11 +43,12 @@ export function findProblems(
     ...nodes.flatMap((node) => nodeProblem(node, now) ?? []),
     ...alarmProblems(cluster),
   ].sort((a, b) => Number(b.tone === "bad") - Number(a.tone === "bad"));
-  const expected = isFirstStartPending(start) ? EXPECTED_IN_FIRST_START : [];
+  const isExpected = (problem: Problem): boolean =>
+    isFirstStartPending(start) && followsFromFirstStart(problem, cluster.config.name);
   return [
     ...serverHealthProblems(cluster, now),
     ...startProblems(cluster),
-    ...others.filter(({ code }) => !expected.includes(code)),
+    ...others.filter((problem) => !isExpected(problem)),
   ];
 }
 
@@ -59,6 +61,15 @@ const EXPECTED_IN_FIRST_START: readonly ProblemCode[] = [
   "platform-job",
   "alarm",
 ];
+
+/** The alarms of first-start, and AWS's refusals, say why a first start does not finish. */
+function followsFromFirstStart({ code, subject }: Problem, deployment: string): boolean {
+  const alarm = (subject?.kind === "alarms" && subject.id) || "";
+  const isCause =
+    alarm.startsWith(`${deployment}-first-start-`) ||
+    kindOfAlarm(deployment, alarm) === "aws-refused";
+  return EXPECTED_IN_FIRST_START.includes(code) && !isCause;
+}
 
 /** A bad outcome is listed for this long, unless it is dismissed. */
 const LISTED_SECONDS = 3_600;
