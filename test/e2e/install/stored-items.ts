@@ -5,6 +5,7 @@ import { SQS } from "@aws-sdk/client-sqs";
 import { DynamoDBDocument } from "@aws-sdk/lib-dynamodb";
 import { expect } from "vitest";
 import { RUNS_PARTITION, SWEEP_ITEM } from "../../../core/contracts/stored/table.ts";
+import { eventually } from "../../helpers/wait.ts";
 import { oneOfEachForm } from "../../upgrade/written-items.ts";
 import { ACCOUNT, REGION } from "../machinery/processes.ts";
 
@@ -89,16 +90,17 @@ async function checkItems(drover) {
   return findings.filter(({ about }) => about === "stored items");
 }
 
-/** Starts the deployed sweep, and waits until that release has rewritten the sweep's item. */
-export async function sweepAs({ version }, TableName: string): Promise<void> {
+/** Starts the deployed sweep, and waits until that release has rewritten the sweep's item. @returns the sweep's report. */
+export async function sweepAs({ version }, TableName: string) {
   const time = new Date().toISOString();
   await trigger("sweep");
   const table = documents();
-  async function sweptBy() {
+  async function readReport() {
     const { Item } = await table.get({ TableName, Key: SWEEP_ITEM });
-    return Item.report?.at >= time ? Item.report.release : undefined;
+    expect(Item.report.at >= time && Item.report.release).toBe(version);
+    return Item.report;
   }
-  await expect.poll(sweptBy, { interval: 1_000, timeout: 600_000 }).toBe(version);
+  return eventually(readReport, { everySeconds: 1 });
 }
 
 /** Starts a deployed function ahead of its schedule. */

@@ -1,14 +1,16 @@
 // Follows "Upgrade" and "Roll back" of docs/tasks/upgrading.md in MiniStack, with the packages of both releases.
-import { mkdirSync, mkdtempSync, readFileSync, writeFileSync } from "node:fs";
+import { mkdtempSync, readFileSync, writeFileSync } from "node:fs";
 import { rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
-import { afterAll, expect, it } from "vitest";
+import { afterAll, beforeAll, expect, it, onTestFinished } from "vitest";
 import { parse, stringify } from "yaml";
-import { RELEASE } from "../../../core/contracts/stored/formats.ts";
-import { extractCommit, lastRelease } from "../../upgrade/releases.ts";
+import { DROVER_NOMAD_TOKEN } from "../../../local/nomad/access.ts";
+import { startCliWorld } from "../../helpers/cli.ts";
+import { lastRelease } from "../../upgrade/releases.ts";
 import { itemsOfTests } from "../../upgrade/written-items.ts";
-import { markSoftwareCopied, startCommand } from "./deployments.ts";
+import { ACCOUNT } from "../machinery/processes.ts";
+import { markSoftwareCopied } from "./deployments.ts";
 import { fromManual } from "./kept-volume.ts";
 import { markResources, readResources, retainedNames, statefulOf } from "./stateful-resources.ts";
 import {
@@ -18,8 +20,9 @@ import {
   sweepAs,
   trigger,
 } from "./stored-items.ts";
-import { copyRepository, npm, OF_NPM, pack } from "./tarball.ts";
+import { OF_NPM } from "./tarball.ts";
 import { openAccount } from "./trial.ts";
+import { deployOver, inProject, installReleases } from "./two-releases.ts";
 
 /** MiniStack boots no machine, so today's functions write their items in these scenarios: files, and parts of titles. */
 const WRITING_TESTS = {
@@ -27,27 +30,45 @@ const WRITING_TESTS = {
   "scenarios/roll-has-a-way-back": "crashes late, in a pool .?of one node|stays cordoned until",
   "scenarios/kept-volume-is-watched": "is healed once|a full volume is in the diagnosis",
   "scenarios/setup-script": "stops a roll with its words",
+  "scenarios/kept-handover":
+    "if it was seen empty|is left behind without proof|the owner reads its error",
+  "scenarios/failed-roll-is-reported": "the owner is paged until a machine joins",
+  "scenarios/shared-node-id": "both instances are a problem",
+  "scenarios/zone-returns": "a suspension that Drover finds",
+  "servers/protection": "an owner's protection stays",
+  "sweep/groups-and-hooks": "while it lacks its terminate hook",
 };
 /** A field from each of those files, which shows that its titles still match. */
-const WRITTEN_FIELDS = ["standby", "isFallback", "failedSince", "failingSetups"];
+const WRITTEN_FIELDS = [
+  "standby",
+  "isFallback",
+  "failedSince",
+  "failingSetups",
+  "seenEmptyAt",
+  "failedLaunches",
+  "sharedNodes",
+  "zoneRebalancingSuspendedAt",
+  "isReleased",
+  "groupsWithoutHook",
+];
 
 const root = mkdtempSync(join(tmpdir(), "drover upgrade-"));
-const project = join(root, "project");
+const PATH = `${dirname(process.execPath)}:${OF_NPM.PATH}`;
+let releases: object[];
+beforeAll(async () => {
+  releases = await installReleases(root);
+});
 afterAll(() => rm(root, { recursive: true }));
 
 it("a cluster with a kept volume is upgraded, rolled back, and upgraded again", async (test) => {
-  const released = join(root, "released");
-  mkdirSync(released);
-  extractCommit(lastRelease().name, released);
-  const env = await openAccount(test, project, `${dirname(process.execPath)}:${OF_NPM.PATH}`);
-  const last = await install("last", released, env);
-  const current = await install("current", await copyAsNextRelease(last.version), env);
-  expect(current.version).not.toBe(last.version);
+  const project = join(root, "created");
+  const env = await openAccount(test, project, PATH);
+  const [last, current] = releases.map((release) => inProject(release, project, env));
   const written = itemsOfTests(current.source, WRITING_TESTS);
   const text = JSON.stringify(written);
   expect(WRITTEN_FIELDS.filter((field) => !text.includes(`"${field}":`))).toEqual([]);
 
-  await createCluster(last);
+  await createCluster(last, project);
   const created = await readResources();
   const table = created.find(({ Type }) => Type === "AWS::DynamoDB::Table").physicalId;
   await markResources(created);
@@ -85,44 +106,66 @@ it("a cluster with a kept volume is upgraded, rolled back, and upgraded again", 
   expect(definitionsOf(upgradedAgain)).toEqual(definitionsOf(upgraded));
 });
 
+it("an attached cluster is upgraded, gets the new settings, and is rolled back", async (test) => {
+  const project = join(root, "attached");
+  const account = await openAccount(test, project, PATH);
+  const { cluster, instance, endpoints, address } = await startOwnCluster(project);
+  const env = { ...account, ...endpoints };
+  const [last, current] = releases.map((release) => inProject(release, project, env));
+  await last.drover(
+    `init --name shop --group clients-v1 --nomad ${address} --token-file token --yes ` +
+      `--operator arn:aws:iam::${ACCOUNT}:role/operators --alarm-email ops@example.com`,
+  );
+  const file = join(project, "drover.yaml");
+  const backup = {
+    ...parse(readFileSync(file, "utf8")),
+    mode: "act",
+    functions: { environment: endpoints },
+  };
+  writeFileSync(file, stringify(backup));
+  await last.drover("deploy --yes");
+  const created = await readResources();
+  const table = created.find(({ Type }) => Type === "AWS::DynamoDB::Table").physicalId;
+  await markResources(created);
+  const original = await statefulOf(created);
+  const isEligible = () =>
+    [...cluster.nomad.state.nodes.values()].find(({ name }) => name === instance).eligible;
+  async function switchDuringCordon(from, to) {
+    await from.drover(`run cordon-nodes ${instance} --reason switch --follow`);
+    await deployOver(from, to);
+    expect(await sweepAs(to, table)).toMatchObject({ unread: [] });
+    expect(isEligible()).toBe(false);
+    await to.drover(`run release-nodes ${instance} --reason switch --follow`);
+    expect(isEligible()).toBe(true);
+    const resources = await readResources();
+    expect(await statefulOf(resources)).toEqual(expect.arrayContaining(original));
+    return resources;
+  }
+
+  const upgraded = await switchDuringCordon(last, current);
+
+  const [{ name: _, ...group }] = backup.groups;
+  const groups = [{ ...group, prefix: "clients-", keepTerminateHook: true }];
+  writeFileSync(file, stringify({ ...backup, groups }));
+  await current.drover("deploy --yes");
+  const clients = cluster.aws.autoScaling.group("clients-v1");
+  const hooks = () => [...clients.hooks.keys()];
+  clients.hooks.clear();
+  await sweepAs(current, table);
+  await expect.poll(hooks).toEqual(group.terminateHooks);
+
+  writeFileSync(file, stringify(backup));
+  await current.drover("deploy --yes");
+  const rolledBack = await switchDuringCordon(current, last);
+  expect(definitionsOf(rolledBack)).toEqual(definitionsOf(created));
+  expect(retainedNames(upgraded, rolledBack)).toEqual([]);
+  expect(hooks()).toEqual(group.terminateHooks);
+});
+
 const definitionsOf = (resources) =>
   Object.fromEntries(resources.map(({ id, Properties }) => [id, Properties]));
 
-/**
- * Copies the working tree. Until its version is raised, it has the last release's, and no check could tell which of the two
- * is deployed. The copy then gets the next patch version.
- */
-async function copyAsNextRelease(lastVersion: string): Promise<string> {
-  const copy = await copyRepository(root);
-  if (RELEASE !== lastVersion) return copy;
-  const next = (await npm(copy, "version", "patch", "--no-git-tag-version")).trim().slice(1);
-  const formats = join(copy, "core/contracts/stored/formats.ts");
-  writeFileSync(
-    formats,
-    readFileSync(formats, "utf8").replace(`RELEASE = "${RELEASE}"`, `RELEASE = "${next}"`),
-  );
-  return copy;
-}
-
-/** Packs a release with its own dependencies, and installs the tarball. */
-async function install(name: string, source: string, env: NodeJS.ProcessEnv) {
-  const folder = join(root, name);
-  mkdirSync(folder);
-  writeFileSync(join(folder, "package.json"), "{}");
-  await npm(folder, "install", await pack(source));
-  const bin = join(folder, "node_modules/.bin/drover");
-  async function drover(line: string, exitCodes = [0]) {
-    const { child, ended } = startCommand(bin, line.split(" "), { cwd: project, env });
-    const chunks: string[] = [];
-    child.stdout.on("data", (chunk) => chunks.push(chunk));
-    const { code, text } = await ended;
-    expect(exitCodes, `the ${name} release's drover ${line}: ${text}`).toContain(code);
-    return line.endsWith("--json") ? chunks.join("") : text;
-  }
-  return { source, drover, version: (await drover("--version")).trim() };
-}
-
-async function createCluster({ drover, source }) {
+async function createCluster({ drover, source }, project: string) {
   const file = join(project, "drover.yaml");
   await drover("init --new --name shop --alarm-email ops@example.com");
   const config = parse(readFileSync(file, "utf8"));
@@ -135,18 +178,15 @@ async function createCluster({ drover, source }) {
   await trigger("issue-certificates");
 }
 
-async function deployOver(from, { drover, version }) {
-  const recordOf = (release: string) =>
-    new RegExp(`UTC by arn:\\S+ on \\S+ with Drover ${release} `);
-  expect(await drover("status")).toMatch(recordOf(from.version));
-  const plan = JSON.parse(await drover("plan --json"));
-  // The former cost is only known to a release that can read the deployed configuration.
-  expect(plan).toMatchObject({ isNew: false, cost: { before: expect.any(Number) } });
-  expect(plan.changes).toContainEqual(
-    expect.objectContaining({ path: "release", from: from.version, to: version }),
-  );
-  // Without --confirm, it would refuse a change that loses data.
-  await drover("deploy --yes");
-  expect(await drover("plan --detailed-exitcode")).toContain("Verdict: safe");
-  expect(await drover("status")).toMatch(recordOf(version));
+/** The models of a team's Nomad and Auto Scaling group. @returns also the variables that lead the SDK there. */
+async function startOwnCluster(project: string) {
+  const { cluster, environment, stop } = await startCliWorld({ account: ACCOUNT });
+  onTestFinished(stop);
+  const [instance] = cluster.addGroup({ name: "clients-v1", instances: 3, hooks: [] });
+  writeFileSync(join(project, "token"), cluster.nomad.createToken(DROVER_NOMAD_TOKEN));
+  const endpoints = {
+    AWS_ENDPOINT_URL_AUTO_SCALING: environment.AWS_ENDPOINT_URL,
+    AWS_ENDPOINT_URL_EC2: environment.AWS_ENDPOINT_URL,
+  };
+  return { cluster, instance, endpoints, address: environment.NOMAD_ADDR };
 }
