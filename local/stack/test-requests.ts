@@ -11,10 +11,9 @@ const CALLER = /^(drover-(?:drill|verify)-.+)-(?:name|caller)$/;
 export function simulateTestRequests(nomad: NomadModel): void {
   function call(caller: ModelAllocation, service: string, log: string[]): void {
     if (caller.clientStatus !== "running" || !nomad.reaches(caller.nodeId)) return;
-    // A replica on a dead node stays registered until the servers miss that node.
     const registered = nomad.state
       .ofJob(`${caller.job.namespace}/${service}`)
-      .filter((each) => each.clientStatus === "running" && each.desiredStatus === "run");
+      .filter((each) => isRegistered(nomad, each));
     const target = registered[log.length % registered.length];
     if (!target) log.push(`${service} has no registered replica`);
     else log.push(nomad.serves(target) ? "passed" : `no answer from ${target.nodeName}`);
@@ -27,4 +26,10 @@ export function simulateTestRequests(nomad: NomadModel): void {
     allocation.stdout = [];
     call(allocation, service, allocation.stdout);
   });
+}
+
+/** A dead client deregisters nothing from Consul, so its replicas stay until the servers miss the node. */
+export function isRegistered(nomad: NomadModel, replica: ModelAllocation): boolean {
+  const { clientStatus, desiredStatus, nodeId } = replica;
+  return clientStatus === "running" && (desiredStatus === "run" || !nomad.reaches(nodeId));
 }

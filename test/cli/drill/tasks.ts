@@ -1,4 +1,5 @@
 import { answerOrRefuse, jsonAnswer, Refusal } from "../../../local/face.ts";
+import { isRegistered } from "../../../local/stack/test-requests.ts";
 import type { WholeCluster } from "../../helpers/whole-cluster.ts";
 
 /** What the models lack for the drills: their tasks' output, a volume's content, and stored values. test/machines has the real ones. */
@@ -29,7 +30,7 @@ export class DrillTasks {
       this.#logs.set(id, log);
       if (/-(name|caller)$/.test(job.id)) {
         const listed = all.filter(
-          (each) => each.job.type === "service" && each.desiredStatus === "run",
+          (each) => each.job.type === "service" && isRegistered(nomad, each),
         );
         const target = !this.isDnsBroken && listed[log.length % listed.length];
         log.push(target && nomad.reaches(target.nodeId) ? "passed" : "no answer");
