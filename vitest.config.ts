@@ -1,68 +1,47 @@
+import { globSync } from "node:fs";
 import { availableParallelism } from "node:os";
 import { defineConfig } from "vitest/config";
 import { IS_GATE } from "./test/helpers/gate.ts";
 import { HANG_LIMITS } from "./test/helpers/wait.ts";
 
 /** `npm run test:full` runs these, and `npm test` all others. */
-const LONG = [
-  // A story for each port call, moment or seed.
-  "test/*/{crash,*-crash,port-faults}.test.ts",
-  "test/engine/delivery.test.ts",
-  "test/simulation/*.test.ts",
-  "test/upgrade/{names,work}.test.ts",
-  "test/first-start/restore.test.ts",
-  "test/notify/grouping.test.ts",
-  // Long stories, and large clusters.
-  "test/scenarios/*.test.ts",
-  "test/drain-client/!(drain|last-task|local-data|spot|verify|windows).test.ts",
-  "test/heal-node/{limits,services}.test.ts",
-  "test/issue-certificates/certificates-of-500-machines.test.ts",
-  "test/join-client/{fails,outages}.test.ts",
-  "test/rotate-tokens/{clocks,first-value,trouble,watch,wrapped-trouble}.test.ts",
-  "test/run-runbook/{patching,roll,roll-cordon,roll-surge,roll-tasks,sequence}.test.ts",
-  "test/run-runbook/{empty,roll-batch-pool,roll-full-pool,roll-outcome,roll-restarts-once}.test.ts",
-  "test/scale-pools/{grow-in-a-zone-outage,grow-with-many-jobs,large-cluster,rebalance,shrink}.test.ts",
-  "test/servers/{protection,second-source,servers}.test.ts",
-  "test/sweep/hooks.test.ts",
-  "test/clients/aws/{limits,survey}.test.ts",
-  "test/security/in-the-account.test.ts",
-  // Servers, a local stack, a boot or a bundle for each case.
-  "test/clients/contract.test.ts",
-  "test/cli/{demo-stories,doctor,drain,input}.test.ts",
-  "test/cli/drill/*.test.ts",
-  "test/cli/plan/{cluster,files,pull-request}.test.ts",
-  "test/infra/{bundle,cluster-machine,configuration,install,user-data}.test.ts",
-];
+const SLOW = existing(["test/**/*.slow.test.ts", "test/{scenarios,simulation}/*.test.ts"]);
 
 /** The long files with the most processor time for each test. The gate leaves them to `.ci/run all`. */
 const OUTSIDE_GATE = [
-  "test/cli/demo-stories.test.ts",
-  "test/cli/drill/{drills,tunnels}.test.ts",
-  "test/cli/plan/{files,pull-request}.test.ts",
-  "test/{drain-client/kept-crash,scenarios/kept-standby,scenarios/kept-downtime,scenarios/kept-volume-is-watched,simulation/kept}.test.ts",
-  "test/drain-client/{admissions-at-once,cancelled-maintenance,outage-at-the-deadline}.test.ts",
-  "test/run-runbook/{empty,patching,roll,roll-batch-pool,roll-full-pool,roll-outcome,roll-restarts-once}.test.ts",
-  "test/scale-pools/grow-in-a-zone-outage.test.ts",
-  "test/scenarios/{late-network-still-joins,outage-reaches-the-owner,roll-of-a-full-node}.test.ts",
-  "test/scenarios/{breakers-try-again,full-disk-beside-a-database,node-or-job,system-job-updates}.test.ts",
-  "test/scenarios/{breaker-probe,budget,image-is-corrected,join-after-a-sealed-vault,kept-volumes}.test.ts",
-  "test/scenarios/{database-host-in-a-network-cut,roll-has-a-way-back}.test.ts",
-  "test/scenarios/kept-handover{,-sweep}.test.ts",
-  "test/scenarios/{failed-roll-is-reported,new-instances-outlive-an-outage,own-image,setup-script}.test.ts",
-  "test/simulation/{convergence,deployments,rolls,rotations,season}.test.ts",
+  "test/cli/demo-stories{,.slow}.test.ts",
+  "test/cli/drill/{drills,tunnels}{,.slow}.test.ts",
+  "test/cli/plan/{files,pull-request}{,.slow}.test.ts",
+  "test/{drain-client/kept-crash,scenarios/kept-standby,scenarios/kept-downtime,scenarios/kept-volume-is-watched,simulation/kept}{,.slow}.test.ts",
+  "test/drain-client/{admissions-at-once,cancelled-maintenance,outage-at-the-deadline}{,.slow}.test.ts",
+  "test/run-runbook/{empty,patching,roll,roll-batch-pool,roll-full-pool,roll-outcome,roll-restarts-once}{,.slow}.test.ts",
+  "test/scale-pools/grow-in-a-zone-outage{,.slow}.test.ts",
+  "test/scenarios/{late-network-still-joins,outage-reaches-the-owner,roll-of-a-full-node}{,.slow}.test.ts",
+  "test/scenarios/{breakers-try-again,full-disk-beside-a-database,node-or-job,system-job-updates}{,.slow}.test.ts",
+  "test/scenarios/{breaker-probe,budget,image-is-corrected,join-after-a-sealed-vault,kept-volumes}{,.slow}.test.ts",
+  "test/scenarios/{database-host-in-a-network-cut,roll-has-a-way-back}{,.slow}.test.ts",
+  "test/scenarios/kept-handover{,-sweep}{,.slow}.test.ts",
+  "test/scenarios/{failed-roll-is-reported,new-instances-outlive-an-outage,own-image,setup-script}{,.slow}.test.ts",
+  "test/simulation/{convergence,deployments,rolls,rotations,season}{,.slow}.test.ts",
 ];
 
 /** They replace modules, which takes Vite's module runner: each file in a process of its own. */
-const IN_A_PROCESS = ["test/cli/deploy.test.ts", "test/infra/automation-stack.test.ts"];
-const LONG_IN_A_PROCESS = ["test/infra/synthesis.test.ts"];
+const IN_A_PROCESS = existing(["test/cli/deploy.test.ts", "test/infra/automation-stack.test.ts"]);
+const SLOW_IN_A_PROCESS = existing(["test/infra/synthesis.slow.test.ts"]);
 
 /** Drover replaces clients in them. `test:full` runs them a second time with groups that launch first, as Drover's own pools do. */
-const BOTH_WAYS = [
-  "test/drain-client/{announced-ends,voluntary}.test.ts",
-  "test/heal-node/{heal,limits}.test.ts",
-  "test/run-runbook/{nodes,roll,roll-cordon}.test.ts",
-  "test/scenarios/{budget,roll-in-a-window,roll-unplaced-member}.test.ts",
-];
+const BOTH_WAYS = existing([
+  "test/drain-client/announced-ends.slow.test.ts",
+  "test/drain-client/voluntary.slow.test.ts",
+  "test/heal-node/heal.test.ts",
+  "test/heal-node/limits.slow.test.ts",
+  "test/run-runbook/nodes.test.ts",
+  "test/run-runbook/roll.slow.test.ts",
+  "test/run-runbook/roll-cordon.slow.test.ts",
+  "test/scenarios/budget.test.ts",
+  "test/scenarios/roll-in-a-window.test.ts",
+  "test/scenarios/roll-unplaced-member.test.ts",
+]);
 
 const IN_MEMORY = {
   setupFiles: ["test/cli/own-environment.ts", "test/helpers/property-seed.ts"],
@@ -108,15 +87,18 @@ export default defineConfig({
         name: "quick",
         include: ["test/**/*.test.ts"],
         exclude: [
-          ...LONG,
+          ...SLOW,
           ...IN_A_PROCESS,
-          ...LONG_IN_A_PROCESS,
-          "test/e2e/*.test.ts",
-          "test/e2e/{install,real}/**",
+          ...existing(["test/e2e/*.test.ts", "test/e2e/{install,real}/**"]),
         ],
       },
-      { name: "full-process", include: LONG_IN_A_PROCESS },
-      { ...IN_MEMORY, name: "full", include: LONG, exclude: IS_GATE ? OUTSIDE_GATE : [] },
+      { name: "full-process", include: SLOW_IN_A_PROCESS },
+      {
+        ...IN_MEMORY,
+        name: "full",
+        include: SLOW,
+        exclude: [...SLOW_IN_A_PROCESS, ...(IS_GATE ? OUTSIDE_GATE : [])],
+      },
       {
         ...IN_MEMORY,
         name: "full-launch-first",
@@ -126,3 +108,10 @@ export default defineConfig({
     ].map((test) => ({ extends: true, test })),
   },
 });
+
+/** Throws for a glob that matches no file. Vitest ignores it, so a renamed file would silently drop out of its list. */
+export function existing(globs: string[]): string[] {
+  const stale = globs.filter((glob) => globSync(glob, { cwd: import.meta.dirname }).length === 0);
+  if (stale.length > 0) throw new Error(`vitest.config.ts: no file matches ${stale.join(", ")}`);
+  return globs;
+}

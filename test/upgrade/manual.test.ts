@@ -1,4 +1,4 @@
-// Pages may move, but their names and the links in deployed alarms stay. names.test.ts keeps the paths of schemas and policies.
+// Pages may move, but their names and the links in deployed alarms stay. names.slow.test.ts keeps the paths of schemas and policies.
 import { readFileSync } from "node:fs";
 import { basename, join } from "node:path";
 import { describe, expect, it } from "vitest";

@@ -10,7 +10,7 @@ import { keysOf } from "./surface.ts";
  */
 export function itemsOfTests(root: string, tests: Record<string, string>): object[] {
   const include = Object.keys(tests)
-    .map((name) => `test/${name}.test.ts`)
+    .flatMap((name) => [`test/${name}.test.ts`, `test/${name}.slow.test.ts`])
     .filter((file) => existsSync(join(root, file)));
   if (include.length === 0) return [];
   copyFileSync(join(import.meta.dirname, "record-writes.ts"), join(root, "record-writes.ts"));

@@ -24,7 +24,7 @@ function strays(world: RotatingToken): string[] {
   return world.thing.living().filter((token) => token !== world.current());
 }
 
-// Outages at each request of a rotation stand in crash.test.ts.
+// Outages at each request of a rotation stand in crash.slow.test.ts.
 describe("Vault is in trouble in the middle of a rotation", () => {
   it("and lacks the role, so that none can be made: it is taken back in the end", async () => {
     const world = rotatingToken(QUICK);
