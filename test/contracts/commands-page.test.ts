@@ -17,7 +17,7 @@ const shared: readonly string[] = [...Map.groupBy(commands.flatMap(optionsOf), r
   .filter(([, options]) => options.length >= SHARED_BY)
   .map(([row]) => row);
 
-// `npx vitest run test/contracts/commands-page.test.ts -u` writes them anew.
+// `npm run generate` writes them anew.
 it("the commands in docs/reference/commands.md are those of the program", async () => {
   const page = readFileSync(PAGE, "utf8");
   expect(page).toMatch(GENERATED);

@@ -193,7 +193,7 @@ it("every field has a description", () => {
   expect(undescribed).toEqual([]);
 });
 
-// `npx vitest run test/contracts/configuration-page.test.ts -u` writes the sections and the schema anew.
+// `npm run generate` writes the sections and the schema anew.
 it("the fields in docs/reference/configuration.md are those of the code", async () => {
   const page = readFileSync(PAGE, "utf8");
   expect(page).toMatch(SECTIONS);
@@ -204,8 +204,10 @@ it("the fields in docs/reference/configuration.md are those of the code", async 
 
 it("editors get the same fields, and find nothing wrong in the examples", async () => {
   // The links of the page lead nowhere there.
-  const text = JSON.stringify(schemaForEditors(schema), (key, value) =>
-    key === "description" ? value.replace(/\[([^\]]+)\]\([^)]+\)/g, "$1") : value,
+  const text = JSON.stringify(
+    schemaForEditors(schema),
+    (key, value) => (key === "description" ? value.replace(/\[([^\]]+)\]\([^)]+\)/g, "$1") : value),
+    2,
   );
   await expect(`${text}\n`).toMatchFileSnapshot(join(REPOSITORY, "docs/configuration.schema.json"));
   for (const name of [

@@ -63,7 +63,7 @@ const table = [
   ...schedules,
 ].join("\n");
 
-// `npx vitest run test/contracts/events-page.test.ts -u` writes the table anew.
+// `npm run generate` writes the table anew.
 it("the table in docs/reference/events.md is that of the code", async () => {
   const page = readFileSync(PAGE, "utf8");
   expect(page).toMatch(TABLE);

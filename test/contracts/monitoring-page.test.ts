@@ -1,4 +1,4 @@
-// `npx vitest run test/contracts/monitoring-page.test.ts -u` writes the tables of metrics and alarms anew.
+// `npm run generate` writes the tables of metrics and alarms anew.
 
 import { readFileSync } from "node:fs";
 import { join } from "node:path";

@@ -19,7 +19,7 @@ const table = Object.entries(NEWS)
   })
   .join("\n\n");
 
-// `npx vitest run test/contracts/notifications-page.test.ts -u` writes both anew.
+// `npm run generate` writes both anew.
 it("the table in docs/tasks/notifications.md is that of the code", async () => {
   const page = readFileSync(PAGE, "utf8");
   expect(page).toMatch(TABLE);

@@ -55,7 +55,7 @@ const text = [
   ...sections,
 ].join("\n\n");
 
-// `npx vitest run test/contracts/runbooks-page.test.ts -u` writes the sections anew.
+// `npm run generate` writes the sections anew.
 it("the runbooks in docs/reference/runbook-list.md are those of the code", async () => {
   const page = readFileSync(PAGE, "utf8");
   expect(page).toMatch(SECTIONS);

@@ -10,7 +10,7 @@ import { EXAMPLES, type Example } from "./examples.ts";
 
 const PAGE = join(REPOSITORY, "docs/tasks/cluster.md");
 
-// `npx vitest run test/infra/automation-stack.test.ts -u` writes them anew.
+// `npm run generate` writes them anew.
 it("the diagram and the costs in docs/tasks/cluster.md are those of the examples", async () => {
   const parts: Record<string, string> = {
     diagram: diagramOf(EXAMPLES.production),
