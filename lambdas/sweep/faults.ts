@@ -1,5 +1,5 @@
 import type { FindingDetail } from "../../core/contracts/events/outcomes.ts";
-import { METRICS, type MetricName } from "../../core/contracts/names.ts";
+import { METRICS } from "../../core/contracts/names.ts";
 import type { ReportedFault } from "../../core/contracts/stored/sweep-item.ts";
 import type { SweepPorts } from "./ports.ts";
 import type { TryCall } from "./sweeper.ts";
@@ -15,7 +15,8 @@ export const VOLUME_METRICS = {
   "volume-backup-too-old": METRICS.volumeBackupTooOld,
 } as const;
 
-const METRIC_OF: Readonly<Record<string, MetricName>> = {
+/** The metric of each fault. A retired finding stays for one more release, so that its stored faults end. */
+const METRIC_OF = {
   ...VOLUME_METRICS,
   "raft-voter-without-instance": METRICS.voterWithoutInstance,
   "group-short": METRICS.groupShort,
@@ -26,7 +27,7 @@ const METRIC_OF: Readonly<Record<string, MetricName>> = {
   "setup-failing": METRICS.setupFailing,
   "image-too-old": METRICS.imageTooOld,
   "software-too-old": METRICS.softwareTooOld,
-};
+} as const;
 
 /** Limits the sweep's item. Further faults are reported as these end. */
 const MAX_REMEMBERED = 100;
@@ -43,7 +44,7 @@ export class Faults {
     this.#reported = new Map(reported.map((each) => [keyOf(each), each]));
   }
 
-  add(fault: Fault): void {
+  add(fault: Fault & { readonly finding: keyof typeof METRIC_OF }): void {
     this.#found.set(keyOf(fault), fault);
   }
 
@@ -74,14 +75,19 @@ export class Faults {
         if (await send(fault)) after.set(key, { finding, subject });
       }),
       ...unseen.map(async ([key, { finding, subject }]) => {
-        const metric = METRIC_OF[finding];
+        // After a rollback: only the release that has reported this fault can see its end.
+        if (!isKnown(finding)) return;
         const why = `${finding} no longer applies to ${subject}`;
-        if (isBlind && metric) metrics.count(metric);
+        if (isBlind) metrics.count(METRIC_OF[finding]);
         else if (await send({ finding: "resolved", subject, why })) after.delete(key);
       }),
     ]);
     return [...after.values()];
   }
+}
+
+function isKnown(finding: string): finding is keyof typeof METRIC_OF {
+  return Object.hasOwn(METRIC_OF, finding);
 }
 
 function keyOf({ finding, subject }: ReportedFault): string {

@@ -1,6 +1,7 @@
 // What the owner of an unchanged shipped file hears of faults that share an alarm.
 import { expect, it } from "vitest";
 import { METRICS } from "../../core/contracts/names.ts";
+import { SWEEP_ITEM } from "../../core/contracts/stored/table.ts";
 import { SHIPPED, WholeCluster } from "../helpers/whole-cluster.ts";
 
 const subjectsOf = ({ mails }: WholeCluster) => mails.map(({ subject }) => subject);
@@ -69,6 +70,16 @@ it("a short group's alarm outlasts an unreadable source and a partial recovery",
     `${name}: below the desired capacity`,
     `${name}: the fault is over`,
   ]);
+});
+
+it("after a rollback, a fault that only the later release knows is never declared over", async () => {
+  const world = await WholeCluster.deployed(SHIPPED.init());
+  const unknown = { finding: "of-a-later-release", subject: "db" };
+  const faults = [unknown, { finding: "group-short", subject: "web" }];
+  world.table.put({ ...world.table.get(SWEEP_ITEM), faults });
+  await world.clock.advance(360);
+  expect(subjectsOf(world)).toEqual(["web: the fault is over"]);
+  expect(world.table.get(SWEEP_ITEM).faults).toEqual([unknown]);
 });
 
 it.each([
