@@ -7,24 +7,6 @@ import { HANG_LIMITS } from "./test/helpers/wait.ts";
 /** `npm run test:full` runs these, and `npm test` all others. */
 const SLOW = existing(["test/**/*.slow.test.ts", "test/{scenarios,simulation}/*.test.ts"]);
 
-/** The long files with the most processor time for each test. The gate leaves them to `.ci/run all`. */
-const OUTSIDE_GATE = [
-  "test/cli/demo-stories{,.slow}.test.ts",
-  "test/cli/drill/{drills,tunnels}{,.slow}.test.ts",
-  "test/cli/plan/{files,pull-request}{,.slow}.test.ts",
-  "test/{drain-client/kept-crash,scenarios/kept-standby,scenarios/kept-downtime,scenarios/kept-volume-is-watched,simulation/kept}{,.slow}.test.ts",
-  "test/drain-client/{admissions-at-once,cancelled-maintenance,outage-at-the-deadline}{,.slow}.test.ts",
-  "test/run-runbook/{empty,patching,roll,roll-batch-pool,roll-full-pool,roll-outcome,roll-restarts-once}{,.slow}.test.ts",
-  "test/scale-pools/grow-in-a-zone-outage{,.slow}.test.ts",
-  "test/scenarios/{late-network-still-joins,outage-reaches-the-owner,roll-of-a-full-node}{,.slow}.test.ts",
-  "test/scenarios/{breakers-try-again,full-disk-beside-a-database,node-or-job,system-job-updates}{,.slow}.test.ts",
-  "test/scenarios/{breaker-probe,budget,image-is-corrected,join-after-a-sealed-vault,kept-volumes}{,.slow}.test.ts",
-  "test/scenarios/{database-host-in-a-network-cut,roll-has-a-way-back}{,.slow}.test.ts",
-  "test/scenarios/kept-handover{,-sweep}{,.slow}.test.ts",
-  "test/scenarios/{failed-roll-is-reported,new-instances-outlive-an-outage,own-image,setup-script}{,.slow}.test.ts",
-  "test/simulation/{convergence,deployments,rolls,rotations,season}{,.slow}.test.ts",
-];
-
 /** They replace modules, which takes Vite's module runner: each file in a process of its own. */
 const IN_A_PROCESS = existing(["test/cli/deploy.test.ts", "test/infra/automation-stack.test.ts"]);
 const SLOW_IN_A_PROCESS = existing(["test/infra/synthesis.slow.test.ts"]);
@@ -93,12 +75,7 @@ export default defineConfig({
         ],
       },
       { name: "full-process", include: SLOW_IN_A_PROCESS },
-      {
-        ...IN_MEMORY,
-        name: "full",
-        include: SLOW,
-        exclude: [...SLOW_IN_A_PROCESS, ...(IS_GATE ? OUTSIDE_GATE : [])],
-      },
+      { ...IN_MEMORY, name: "full", include: SLOW, exclude: SLOW_IN_A_PROCESS },
       {
         ...IN_MEMORY,
         name: "full-launch-first",

@@ -6,6 +6,7 @@ const [folder = "", totalSeconds = "0", ...names] = process.argv.slice(2);
 const results = [...new Set(names)].map(resultOf);
 const total = { passed: 0, failed: 0, processorSeconds: 0 };
 printMachineSteps();
+printSlowestQuickFiles();
 console.log(`\nThe logs are in ${folder}.`);
 for (const name of names) process.stdout.write(read(`${name}.note`) ?? "");
 console.log(`${"suite".padEnd(12)}${"duration".padStart(9)}${"processor".padStart(11)}`);
@@ -59,6 +60,16 @@ function printMachineSteps() {
     const time = duration === undefined ? "not run" : `${Math.round(duration / 1_000)} s`;
     console.log(`${time.padStart(7)}  ${[...ancestorTitles, title].join(" > ")}`);
   }
+}
+
+/** Candidates for `*.slow.test.ts`. No duration fails a run, since hosts differ too much. */
+function printSlowestQuickFiles() {
+  const files = (JSON.parse(read("unit.json") ?? "null")?.testResults ?? [])
+    .map(({ name, startTime, endTime }) => ({ name, seconds: (endTime - startTime) / 1_000 }))
+    .toSorted((a, b) => b.seconds - a.seconds);
+  if (files.length > 0) console.log("\nThe slowest files of npm test:");
+  for (const { name, seconds } of files.slice(0, 10))
+    console.log(`${seconds.toFixed(0).padStart(5)} s  ${relative(".", name)}`);
 }
 
 /**

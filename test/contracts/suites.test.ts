@@ -3,6 +3,7 @@ import { spawnSync } from "node:child_process";
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, it } from "vitest";
+import { existing } from "../../vitest.config.ts";
 import { REPOSITORY } from "../helpers/samples.ts";
 
 const read = (path) => readFileSync(join(REPOSITORY, path), "utf8");
@@ -20,7 +21,7 @@ function tableAfter(page, text) {
 }
 
 it("CONTRIBUTING names suites for every folder of core, and only suites that exist", () => {
-  const rows = tableAfter("CONTRIBUTING.md", "## Check your change");
+  const rows = tableAfter("CONTRIBUTING.md", "Some folders need more suites");
   const folders = readdirSync(join(REPOSITORY, "core"), { withFileTypes: true })
     .filter((entry) => entry.isDirectory())
     .map(({ name }) => `\`core/${name}\``);
@@ -36,6 +37,10 @@ it("no seed of an open finding is among the fixed seeds", () => {
   const seeds = open.flatMap(([cell]) => cell.match(/\d+/g));
   expect(fixed).toEqual(expect.arrayContaining([expect.any(String)]));
   expect(seeds.filter((seed) => fixed.includes(seed))).toEqual([]);
+});
+
+it("a glob in vitest.config.ts that matches no file is an error", () => {
+  expect(() => existing(["test/*/*.test.ts", "test/gone.test.ts"])).toThrow(/matches test\/gone/);
 });
 
 it("new seeds are no part of all suites", () => {

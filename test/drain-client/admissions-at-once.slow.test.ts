@@ -1,6 +1,7 @@
 // A roll asks for as many nodes at once as the budget allows: by default five of 50, and ten of 100. Their messages are
 // sent in one batch, and here they arrive in one. No two of these nodes share a service.
 import { expect, it } from "vitest";
+import { outsideGate } from "../helpers/gate.ts";
 import { RealLimits } from "../helpers/real-limits.ts";
 
 /** The pool is smaller than its budget suggests, only to save time. */
@@ -18,8 +19,10 @@ async function requestsPerNode(count: number): Promise<number> {
   return world.requests / count;
 }
 
-it("replacing ten nodes takes at most 1.5 times as many requests for each as replacing one", async () => {
-  expect(await requestsPerNode(10)).toBeLessThan(1.5 * (await requestsPerNode(1)));
+outsideGate(() => {
+  it("replacing ten nodes takes at most 1.5 times as many requests for each as replacing one", async () => {
+    expect(await requestsPerNode(10)).toBeLessThan(1.5 * (await requestsPerNode(1)));
+  });
 });
 
 it("a Spot warning does not wait for the admission of its node", async () => {

@@ -1,5 +1,6 @@
 import { expect, it } from "vitest";
 import { callsToTry } from "../helpers/crash.ts";
+import { gateRow } from "../helpers/gate.ts";
 import { HANDOVER_SECONDS, KeptCluster } from "../helpers/kept-cluster.ts";
 
 /** SQS delivers the message of a dead invocation again after this time. */
@@ -60,6 +61,6 @@ async function play(name: string, crashAt?: number): Promise<number> {
   return changes;
 }
 
-it.each(Object.keys(STORIES))("a function dies after any change in %s", async (name) => {
+it.each(gateRow(Object.keys(STORIES)))("a function dies after any change in %s", async (name) => {
   for (const change of callsToTry(await play(name))) await play(name, change);
 });

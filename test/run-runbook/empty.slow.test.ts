@@ -1,5 +1,6 @@
 import { expect, it } from "vitest";
 import { TRAEFIK } from "../../local/ingress.ts";
+import { gateRow, outsideGate } from "../helpers/gate.ts";
 import { RealLimits } from "../helpers/real-limits.ts";
 import { Runbooks } from "../helpers/runbooks.ts";
 import { GROUP } from "../helpers/scenario.ts";
@@ -26,7 +27,7 @@ const sizeOf = ({ cluster }) => {
 const empty = (world, detail = {}) =>
   world.ended(world.ask("Empty Group", { group: GROUP, ...detail }), 4 * 3_600);
 
-it.each([3, 12])(
+it.each(gateRow([3, 12]))(
   "Empty Group moves a service off %i nodes, each replica once, and kills no task",
   async (instances) => {
     const world = await renamed({ instances });
@@ -57,70 +58,75 @@ it("local data keeps its node until the loss is accepted", async () => {
   expect(await empty(world, { acceptDowntime: ["db"] })).toMatchObject({ outcome: "done" });
 });
 
-it("it stops after a job was harmed, and asks for no other node", async () => {
-  const world = await renamed({}, { id: "api", count: 3, check: true });
-  world.failNewCopies();
-  const run = world.ask("Empty Group", { group: GROUP });
-  expect(await world.ended(run, 4 * 3_600)).toMatchObject({
-    outcome: "stopped",
-    why: expect.stringContaining("api"),
+outsideGate(() => {
+  it("it stops after a job was harmed, and asks for no other node", async () => {
+    const world = await renamed({}, { id: "api", count: 3, check: true });
+    world.failNewCopies();
+    const run = world.ask("Empty Group", { group: GROUP });
+    expect(await world.ended(run, 4 * 3_600)).toMatchObject({
+      outcome: "stopped",
+      why: expect.stringContaining("api"),
+    });
+    expect(world.run(run).nodes).toHaveLength(1);
   });
-  expect(world.run(run).nodes).toHaveLength(1);
-});
 
-it("without another group it ends with the service up, and no node cordoned", async () => {
-  const world = await renamed({ replacements: 0 });
-  expect(await empty(world)).toMatchObject({ outcome: "incomplete" });
-  expect(world.cluster.nomad.serving("web")).toHaveLength(3);
-  await world.clock.advance(300);
-  expect([...world.cluster.nomad.state.nodes.values()].map(({ eligible }) => eligible)).toEqual(
-    Array(sizeOf(world)[1]).fill(true),
-  );
-});
+  it("without another group it ends with the service up, and no node cordoned", async () => {
+    const world = await renamed({ replacements: 0 });
+    expect(await empty(world)).toMatchObject({ outcome: "incomplete" });
+    expect(world.cluster.nomad.serving("web")).toHaveLength(3);
+    await world.clock.advance(300);
+    expect([...world.cluster.nomad.state.nodes.values()].map(({ eligible }) => eligible)).toEqual(
+      Array(sizeOf(world)[1]).fill(true),
+    );
+  });
 
-it.each([
-  [{}, "refused"],
-  [{ group: "unknown" }, "refused"],
-  [{ dryRun: true }, "done"],
-])("a group with a minimum keeps its nodes: %j", async (detail, outcome) => {
-  const world = await renamed({ minSize: 1 });
-  expect(await empty(world, detail)).toMatchObject({ outcome });
-  expect(sizeOf(world)).toEqual([3, 3]);
-});
+  it.each([
+    [{}, "refused"],
+    [{ group: "unknown" }, "refused"],
+    [{ dryRun: true }, "done"],
+  ])("a group with a minimum keeps its nodes: %j", async (detail, outcome) => {
+    const world = await renamed({ minSize: 1 });
+    expect(await empty(world, detail)).toMatchObject({ outcome });
+    expect(sizeOf(world)).toEqual([3, 3]);
+  });
 
-it("the drains begin without a cordon if Nomad is too slow to plan one in a pass", async () => {
-  const world = new RealLimits({ nodes: 60 });
-  world.cluster.aws.autoScaling.updateGroup(GROUP, { min: 0 });
-  world.milliseconds.nomad = 1_500;
-  world.ask("Empty Group", { group: GROUP });
-  await world.wait(() => world.run?.waiting, 60);
-  expect([world.run.nodes.length, world.run.cordon]).toEqual([6, undefined]);
-});
+  it("the drains begin without a cordon if Nomad is too slow to plan one in a pass", async () => {
+    const world = new RealLimits({ nodes: 60 });
+    world.cluster.aws.autoScaling.updateGroup(GROUP, { min: 0 });
+    world.milliseconds.nomad = 1_500;
+    world.ask("Empty Group", { group: GROUP });
+    await world.wait(() => world.run?.waiting, 60);
+    expect([world.run.nodes.length, world.run.cordon]).toEqual([6, undefined]);
+  });
 
-// The ingress pool is removed, and the other pool of its node pool has no instance. A service would keep its last node.
-// Traefik's last node is unguarded, since a roll brings a replacement. Empty Group brings none.
-it.each([
-  ["Traefik", 2, TRAEFIK, "done"],
-  ["Traefik", 0, TRAEFIK, "incomplete"],
-  ["another ingress", 0, { id: "haproxy", type: "system", staticPort: 443 }, "incomplete"],
-])("%s still runs if the other group has %i instances", async (_, instances, job, expected) => {
-  const groups = [{ name: GROUP }, { name: "spare" }];
-  const world = await Runbooks.atWork({ group: { instances: 2 }, config: { groups } }, job);
-  const { aws, nomad } = world.cluster;
-  aws.autoScaling.updateGroup(GROUP, { min: 0 });
-  world.cluster.addGroup({ name: "spare", instances, hooks: [] });
-  await world.clock.advance(60);
+  // The ingress pool is removed, and the other pool of its node pool has no instance. A service would keep its last node.
+  // Traefik's last node is unguarded, since a roll brings a replacement. Empty Group brings none.
+  it.each([
+    ["Traefik", 2, TRAEFIK, "done"],
+    ["Traefik", 0, TRAEFIK, "incomplete"],
+    ["another ingress", 0, { id: "haproxy", type: "system", staticPort: 443 }, "incomplete"],
+  ])("%s still runs if the other group has %i instances", async (_, instances, job, expected) => {
+    const groups = [{ name: GROUP }, { name: "spare" }];
+    const world = await Runbooks.atWork({ group: { instances: 2 }, config: { groups } }, job);
+    const { aws, nomad } = world.cluster;
+    aws.autoScaling.updateGroup(GROUP, { min: 0 });
+    world.cluster.addGroup({ name: "spare", instances, hooks: [] });
+    await world.clock.advance(60);
 
-  const { outcome, why } = await world.ended(world.ask("Empty Group", { group: GROUP }), 4 * 3_600);
-  const running = [...nomad.state.allocations.values()].filter(
-    ({ clientStatus }) => clientStatus === "running",
-  );
-  expect(running.length, `${outcome}: ${why}`).toBeGreaterThan(0);
-  expect(outcome).toBe(expected);
-});
+    const { outcome, why } = await world.ended(
+      world.ask("Empty Group", { group: GROUP }),
+      4 * 3_600,
+    );
+    const running = [...nomad.state.allocations.values()].filter(
+      ({ clientStatus }) => clientStatus === "running",
+    );
+    expect(running.length, `${outcome}: ${why}`).toBeGreaterThan(0);
+    expect(outcome).toBe(expected);
+  });
 
-it("a system job that only serves its node does not keep the last one", async () => {
-  const exporter = { id: "node-exporter", type: "system", staticPort: 9100 };
-  const world = await Runbooks.atWork({ group: { instances: 2, minSize: 0 } }, exporter);
-  expect(await empty(world)).toMatchObject({ outcome: "done" });
+  it("a system job that only serves its node does not keep the last one", async () => {
+    const exporter = { id: "node-exporter", type: "system", staticPort: 9100 };
+    const world = await Runbooks.atWork({ group: { instances: 2, minSize: 0 } }, exporter);
+    expect(await empty(world)).toMatchObject({ outcome: "done" });
+  });
 });

@@ -4,6 +4,7 @@
 import { expect, it } from "vitest";
 import { MAX_SIZE_TAG } from "../../core/contracts/names.ts";
 import { RUNS_PARTITION } from "../../core/contracts/stored/table.ts";
+import { outsideGate } from "../helpers/gate.ts";
 import { startSettledSweeping } from "../helpers/launches.ts";
 import { ask, runOf, startRunbooks } from "../helpers/runbooks.ts";
 import { NODE, Scaling } from "../helpers/scaling.ts";
@@ -60,50 +61,52 @@ async function raised() {
   return { world, deploy, ended, maximum: () => autoScaling.group(GROUP).maxSize };
 }
 
-// CloudFormation believes that the deployed maximum is in place.
-it.each([10, 4])("a roll keeps a maximum of %i that is deployed meanwhile", async (max) => {
-  const { world, deploy, ended, maximum } = await raised();
-  deploy(max);
-  expect(await ended()).toMatchObject({ outcome: "done" });
-  await world.clock.advance(600);
-  expect(maximum()).toBe(max);
-});
+outsideGate(() => {
+  // CloudFormation believes that the deployed maximum is in place.
+  it.each([10, 4])("a roll keeps a maximum of %i that is deployed meanwhile", async (max) => {
+    const { world, deploy, ended, maximum } = await raised();
+    deploy(max);
+    expect(await ended()).toMatchObject({ outcome: "done" });
+    await world.clock.advance(600);
+    expect(maximum()).toBe(max);
+  });
 
-it("a roll keeps a maximum that is raised by hand meanwhile", async () => {
-  const { world, ended, maximum } = await raised();
-  world.cluster.aws.autoScaling.updateGroup(GROUP, { max: 10 });
-  expect(await ended()).toMatchObject({ outcome: "done" });
-  await world.clock.advance(600);
-  expect(maximum()).toBe(10);
-});
+  it("a roll keeps a maximum that is raised by hand meanwhile", async () => {
+    const { world, ended, maximum } = await raised();
+    world.cluster.aws.autoScaling.updateGroup(GROUP, { max: 10 });
+    expect(await ended()).toMatchObject({ outcome: "done" });
+    await world.clock.advance(600);
+    expect(maximum()).toBe(10);
+  });
 
-it("a maximum that jobs have filled is given back when they are gone, and only once", async () => {
-  const { world, ended, maximum } = await raised();
-  world.run({ id: "late", count: 4 });
-  expect((await ended()).why).toContain("the group's maximum size stays above its original 3");
-  expect(maximum()).toBe(4);
-  world.cluster.nomad.stopJob("late");
-  world.run({ id: "web", count: 8 });
-  await world.clock.advance(3 * 3_600);
-  expect([world.size(), maximum()]).toEqual([3, 3]);
-  world.cluster.aws.autoScaling.updateGroup(GROUP, { max: 4 });
-  await world.clock.advance(900);
-  expect(maximum()).toBe(4);
-});
+  it("a maximum that jobs have filled is given back when they are gone, and only once", async () => {
+    const { world, ended, maximum } = await raised();
+    world.run({ id: "late", count: 4 });
+    expect((await ended()).why).toContain("the group's maximum size stays above its original 3");
+    expect(maximum()).toBe(4);
+    world.cluster.nomad.stopJob("late");
+    world.run({ id: "web", count: 8 });
+    await world.clock.advance(3 * 3_600);
+    expect([world.size(), maximum()]).toEqual([3, 3]);
+    world.cluster.aws.autoScaling.updateGroup(GROUP, { max: 4 });
+    await world.clock.advance(900);
+    expect(maximum()).toBe(4);
+  });
 
-it("a roll that is stopped and continued still gives its maximum back", async () => {
-  const { world, maximum } = await raised();
-  const { id } = runOf(world.ports.table.partition(RUNS_PARTITION)[0]);
-  const isOver = () => runOf(world.ports.table.get({ pk: RUNS_PARTITION, sk: id })).finished;
-  world.run({ id: "late", count: 4 });
-  await world.until(() => world.count("late") === 4, 900);
-  ask(world, "Stop Run", { run: id });
-  await world.until(isOver, 4 * 3_600);
-  ask(world, "Continue Run", { run: id });
-  await world.clock.advance(60);
-  expect(maximum()).toBeGreaterThan(3);
-  world.cluster.nomad.stopJob("late");
-  world.run({ id: "web", count: 8 });
-  await world.clock.advance(4 * 3_600);
-  expect(maximum()).toBe(3);
+  it("a roll that is stopped and continued still gives its maximum back", async () => {
+    const { world, maximum } = await raised();
+    const { id } = runOf(world.ports.table.partition(RUNS_PARTITION)[0]);
+    const isOver = () => runOf(world.ports.table.get({ pk: RUNS_PARTITION, sk: id })).finished;
+    world.run({ id: "late", count: 4 });
+    await world.until(() => world.count("late") === 4, 900);
+    ask(world, "Stop Run", { run: id });
+    await world.until(isOver, 4 * 3_600);
+    ask(world, "Continue Run", { run: id });
+    await world.clock.advance(60);
+    expect(maximum()).toBeGreaterThan(3);
+    world.cluster.nomad.stopJob("late");
+    world.run({ id: "web", count: 8 });
+    await world.clock.advance(4 * 3_600);
+    expect(maximum()).toBe(3);
+  });
 });

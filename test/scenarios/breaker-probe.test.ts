@@ -1,10 +1,11 @@
 // What a breaker's trial costs, and what it proves.
 import { expect, it } from "vitest";
+import { gateRow, outsideGate } from "../helpers/gate.ts";
 import { HealWorld, startSettledSweeping } from "../helpers/launches.ts";
 import { poolFromInit, Scaling } from "../helpers/scaling.ts";
 import { GROUP } from "../helpers/scenario.ts";
 
-it.each([4, 2])(
+it.each(gateRow([4, 2]))(
   "a pool of %i that is only cut off loses one node, whose replacement stays the probe",
   async (count) => {
     const world = new HealWorld({
@@ -26,21 +27,23 @@ it.each([4, 2])(
   },
 );
 
-// As in hashicorp/nomad#27763.
-it("a pool whose clients are all down is repaired once a new instance works, in any zone", async () => {
-  const world = new Scaling({
-    instances: 6,
-    ...poolFromInit(9),
-    image: { bootSeconds: 75 },
+outsideGate(() => {
+  // As in hashicorp/nomad#27763.
+  it("a pool whose clients are all down is repaired once a new instance works, in any zone", async () => {
+    const world = new Scaling({
+      instances: 6,
+      ...poolFromInit(9),
+      image: { bootSeconds: 75 },
+    });
+    const counts = { web: 8, api: 8, shop: 6 };
+    for (const [id, count] of Object.entries(counts)) world.run({ id, count });
+    await startSettledSweeping(world);
+
+    for (const id of world.instances) await world.cluster.breakAgent(id, "nomad");
+    await world.clock.advance(120 * 60);
+
+    const running = Object.fromEntries(Object.keys(counts).map((id) => [id, world.count(id)]));
+    const dead = world.members().filter((id) => world.instances.includes(id)).length;
+    expect({ running, dead }).toEqual({ running: counts, dead: 0 });
   });
-  const counts = { web: 8, api: 8, shop: 6 };
-  for (const [id, count] of Object.entries(counts)) world.run({ id, count });
-  await startSettledSweeping(world);
-
-  for (const id of world.instances) await world.cluster.breakAgent(id, "nomad");
-  await world.clock.advance(120 * 60);
-
-  const running = Object.fromEntries(Object.keys(counts).map((id) => [id, world.count(id)]));
-  const dead = world.members().filter((id) => world.instances.includes(id)).length;
-  expect({ running, dead }).toEqual({ running: counts, dead: 0 });
 });

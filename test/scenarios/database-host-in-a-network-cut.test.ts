@@ -1,6 +1,7 @@
 // A wrong network rule cuts the clients off from the servers, and their tasks run on (kubernetes/kubernetes#46641). The
 // database's pool has one node, so only the other pools show that its host is not the cause.
 import { describe, expect, it } from "vitest";
+import { gateRow, outsideGate } from "../helpers/gate.ts";
 import { SHIPPED, WholeCluster } from "../helpers/whole-cluster.ts";
 
 async function deployed(file = SHIPPED.production()) {
@@ -19,10 +20,12 @@ const TWO_NODES = SHIPPED.init().replace(
         volumes: [{ name: database, gigabytes: 20, keep: true }] }\n`,
 );
 
-it.each([
-  ["production.yaml", SHIPPED.production()],
-  ["a cluster with one other client", TWO_NODES],
-])(
+it.each(
+  gateRow([
+    ["production.yaml", SHIPPED.production()],
+    ["a cluster with one other client", TWO_NODES],
+  ]),
+)(
   "a cut of three hours costs no database host in %s, also if it reconnects last",
   async (_, file) => {
     const { world, clock, aws, host, hosts } = await deployed(file);
@@ -47,41 +50,43 @@ it.each([
   },
 );
 
-describe("a dead database host", () => {
-  async function withDeadHost(otherSickNodes: number) {
-    const cluster = await deployed();
-    const { world, aws, host, hosts } = cluster;
-    const sick = world.serving("ingress").slice(0, otherSickNodes);
-    // Healing leaves a protected instance alone, so it stays sick.
-    for (const id of sick) aws.autoScaling.findMember(id).protectedFromScaleIn = true;
-    for (const id of [host, ...sick]) await world.breakAgent(id, "nomad");
-    return { ...cluster, isReplaced: () => hosts().some((id) => id !== host) };
-  }
+outsideGate(() => {
+  describe("a dead database host", () => {
+    async function withDeadHost(otherSickNodes: number) {
+      const cluster = await deployed();
+      const { world, aws, host, hosts } = cluster;
+      const sick = world.serving("ingress").slice(0, otherSickNodes);
+      // Healing leaves a protected instance alone, so it stays sick.
+      for (const id of sick) aws.autoScaling.findMember(id).protectedFromScaleIn = true;
+      for (const id of [host, ...sick]) await world.breakAgent(id, "nomad");
+      return { ...cluster, isReplaced: () => hosts().some((id) => id !== host) };
+    }
 
-  it("is replaced if the other nodes are healthy", async () => {
-    const { clock, isReplaced } = await withDeadHost(0);
-    await clock.advance(20 * 60);
-    expect(isReplaced()).toBe(true);
-  });
+    it("is replaced if the other nodes are healthy", async () => {
+      const { clock, isReplaced } = await withDeadHost(0);
+      await clock.advance(20 * 60);
+      expect(isReplaced()).toBe(true);
+    });
 
-  it("is replaced beside another sick node, if EC2 reports it impaired", async () => {
-    const { clock, aws, host, isReplaced } = await withDeadHost(1);
-    aws.ec2.impair(host, "system");
-    await clock.advance(20 * 60);
-    expect(isReplaced()).toBe(true);
-  });
+    it("is replaced beside another sick node, if EC2 reports it impaired", async () => {
+      const { clock, aws, host, isReplaced } = await withDeadHost(1);
+      aws.ec2.impair(host, "system");
+      await clock.advance(20 * 60);
+      expect(isReplaced()).toBe(true);
+    });
 
-  it("is replaced beside another sick node, once a new node has joined in its zone", async () => {
-    const { world, clock, aws, isReplaced } = await withDeadHost(1);
-    const replaceIn = (zone: string) =>
-      aws.ec2.terminate(world.serving().find((id) => aws.ec2.get(id).zone.endsWith(zone)));
-    await clock.advance(5 * 60);
-    replaceIn("b");
-    await clock.advance(40 * 60);
-    expect(isReplaced()).toBe(false);
+    it("is replaced beside another sick node, once a new node has joined in its zone", async () => {
+      const { world, clock, aws, isReplaced } = await withDeadHost(1);
+      const replaceIn = (zone: string) =>
+        aws.ec2.terminate(world.serving().find((id) => aws.ec2.get(id).zone.endsWith(zone)));
+      await clock.advance(5 * 60);
+      replaceIn("b");
+      await clock.advance(40 * 60);
+      expect(isReplaced()).toBe(false);
 
-    replaceIn("a");
-    await clock.advance(15 * 60);
-    expect(isReplaced()).toBe(true);
+      replaceIn("a");
+      await clock.advance(15 * 60);
+      expect(isReplaced()).toBe(true);
+    });
   });
 });

@@ -1,6 +1,7 @@
 // An owner's roll has stopped because its new machines fail. The group's next repair would fail too.
 import { expect, it } from "vitest";
 import { deployVersions, FIRST_VERSIONS } from "../../local/servers/deployment.ts";
+import { outsideGate } from "../helpers/gate.ts";
 import { SHIPPED, WholeCluster } from "../helpers/whole-cluster.ts";
 
 const BAD_IMAGE = "ami-00000000000000bad";
@@ -39,96 +40,98 @@ it("if only the image differs, the group returns to its working image in a new v
   expect(template.imageOf()).toBe(working);
 });
 
-it("the continued roll gives a deployed image another trial", async () => {
-  const { world, template } = await rolled();
-  world.setImage("default");
-  template.pinned = template.addVersion(BAD_IMAGE);
-  world.ask("Continue Run", { run: "ROLL-1" });
-  await world.clock.advance(1_200);
-  expect(world.serving().map((id) => world.aws.ec2.get(id).imageId)).toEqual([BAD_IMAGE]);
-});
+outsideGate(() => {
+  it("the continued roll gives a deployed image another trial", async () => {
+    const { world, template } = await rolled();
+    world.setImage("default");
+    template.pinned = template.addVersion(BAD_IMAGE);
+    world.ask("Continue Run", { run: "ROLL-1" });
+    await world.clock.advance(1_200);
+    expect(world.serving().map((id) => world.aws.ec2.get(id).imageId)).toEqual([BAD_IMAGE]);
+  });
 
-it.each([
-  ["the group launches something else", changeSettings],
-  [
-    "a machine joins",
-    (world) => {
-      world.setImage("default");
-      world.aws.autoScaling.setDesiredCapacity(world.pool().name, 2);
+  it.each([
+    ["the group launches something else", changeSettings],
+    [
+      "a machine joins",
+      (world) => {
+        world.setImage("default");
+        world.aws.autoScaling.setDesiredCapacity(world.pool().name, 2);
+      },
+    ],
+  ])(
+    "after another change the template stays, and the owner is paged until %s",
+    async (_, repair) => {
+      const { world, template, deployed } = await rolled(changeSettings);
+      expect(template.used).toBe(deployed);
+      expect(world.alarmStates("launches-failing")).toEqual(["ALARM"]);
+      expect(JSON.stringify(world.mails)).toContain("shop-default still launches such machines");
+
+      repair(world);
+      await world.clock.advance(600);
+      expect(world.alarmStates("launches-failing")).toEqual(["ALARM", "OK"]);
     },
-  ],
-])(
-  "after another change the template stays, and the owner is paged until %s",
-  async (_, repair) => {
-    const { world, template, deployed } = await rolled(changeSettings);
+  );
+
+  it("an image that the owner has pinned stays", async () => {
+    const file = SHIPPED.init().replace("maxSize: 3", `$&\n      imageId: ${BAD_IMAGE}`);
+    const { world, template, deployed } = await rolled(undefined, file);
     expect(template.used).toBe(deployed);
     expect(world.alarmStates("launches-failing")).toEqual(["ALARM"]);
-    expect(JSON.stringify(world.mails)).toContain("shop-default still launches such machines");
+  });
 
-    repair(world);
-    await world.clock.advance(600);
-    expect(world.alarmStates("launches-failing")).toEqual(["ALARM", "OK"]);
-  },
-);
+  it("a lack of capacity in EC2 blames nothing", async () => {
+    const { world, template, deployed } = await rolled((each) =>
+      each.aws.autoScaling.setLacksCapacity(each.pool().name),
+    );
+    expect(template.used).toBe(deployed);
+    expect(world.alarmStates("launches-failing")).toEqual([]);
+  });
 
-it("an image that the owner has pinned stays", async () => {
-  const file = SHIPPED.init().replace("maxSize: 3", `$&\n      imageId: ${BAD_IMAGE}`);
-  const { world, template, deployed } = await rolled(undefined, file);
-  expect(template.used).toBe(deployed);
-  expect(world.alarmStates("launches-failing")).toEqual(["ALARM"]);
-});
-
-it("a lack of capacity in EC2 blames nothing", async () => {
-  const { world, template, deployed } = await rolled((each) =>
-    each.aws.autoScaling.setLacksCapacity(each.pool().name),
-  );
-  expect(template.used).toBe(deployed);
-  expect(world.alarmStates("launches-failing")).toEqual([]);
-});
-
-it("nor does a machine of a version that the owner has already corrected", async () => {
-  const { world, template } = await rolled((each) => {
-    each.setImage("default", { failure: { kind: "no-consul" } });
-    each.clock.in(60, () => {
-      each.aws.autoScaling.setLacksCapacity(each.pool().name);
-      each.pool().launchTemplate.pinned = ++each.pool().launchTemplate.latest;
+  it("nor does a machine of a version that the owner has already corrected", async () => {
+    const { world, template } = await rolled((each) => {
+      each.setImage("default", { failure: { kind: "no-consul" } });
+      each.clock.in(60, () => {
+        each.aws.autoScaling.setLacksCapacity(each.pool().name);
+        each.pool().launchTemplate.pinned = ++each.pool().launchTemplate.latest;
+      });
     });
+    expect(template.imageOf()).toBe(BAD_IMAGE);
+    expect(world.alarmStates("launches-failing")).toEqual([]);
   });
-  expect(template.imageOf()).toBe(BAD_IMAGE);
-  expect(world.alarmStates("launches-failing")).toEqual([]);
-});
 
-it("nor does a machine that EC2 grants just before the roll gives up", async () => {
-  const { world, template } = await rolled((each) => {
-    const { aws, clock, config } = each;
-    each.setImage("default", { bootSeconds: 120 });
-    aws.autoScaling.setLacksCapacity(each.pool().name);
-    clock.in(config.groups[0].join.timeoutSeconds, () =>
-      aws.autoScaling.setLacksCapacity(each.pool().name, false),
+  it("nor does a machine that EC2 grants just before the roll gives up", async () => {
+    const { world, template } = await rolled((each) => {
+      const { aws, clock, config } = each;
+      each.setImage("default", { bootSeconds: 120 });
+      aws.autoScaling.setLacksCapacity(each.pool().name);
+      clock.in(config.groups[0].join.timeoutSeconds, () =>
+        aws.autoScaling.setLacksCapacity(each.pool().name, false),
+      );
+    });
+    expect(world.runs[0].why).toContain("is Pending");
+    expect(template.imageOf()).toBe(BAD_IMAGE);
+  });
+
+  it("the image is also taken back if the owner stops the roll after a failed join", async () => {
+    const { template, working } = await rolled((each) => {
+      each.setImage("default", { failure: { kind: "no-consul" } });
+      each.clock.in(each.config.groups[0].join.timeoutSeconds + 45, () =>
+        each.ask("Stop Run", { run: "ROLL-1" }),
+      );
+    });
+    expect(template.imageOf()).toBe(working);
+  });
+
+  it("the failed node also leaves a pool with uneven zones", async () => {
+    const { world } = await rolled(
+      (each) => {
+        for (const member of each.pool().members.values())
+          Object.assign(member, { zone: each.pool().zones[0] });
+      },
+      SHIPPED.init().replace("minSize: 1", "minSize: 2"),
     );
+    expect(world.runs[0].why).not.toContain("stays raised");
+    expect(world.pool().members.size).toBe(2);
   });
-  expect(world.runs[0].why).toContain("is Pending");
-  expect(template.imageOf()).toBe(BAD_IMAGE);
-});
-
-it("the image is also taken back if the owner stops the roll after a failed join", async () => {
-  const { template, working } = await rolled((each) => {
-    each.setImage("default", { failure: { kind: "no-consul" } });
-    each.clock.in(each.config.groups[0].join.timeoutSeconds + 45, () =>
-      each.ask("Stop Run", { run: "ROLL-1" }),
-    );
-  });
-  expect(template.imageOf()).toBe(working);
-});
-
-it("the failed node also leaves a pool with uneven zones", async () => {
-  const { world } = await rolled(
-    (each) => {
-      for (const member of each.pool().members.values())
-        Object.assign(member, { zone: each.pool().zones[0] });
-    },
-    SHIPPED.init().replace("minSize: 1", "minSize: 2"),
-  );
-  expect(world.runs[0].why).not.toContain("stays raised");
-  expect(world.pool().members.size).toBe(2);
 });

@@ -2,6 +2,7 @@
 import { describe, expect, it } from "vitest";
 import { METRICS } from "../../core/contracts/names.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
+import { gateRow } from "../helpers/gate.ts";
 import { KeptCluster, PATCHING } from "../helpers/kept-cluster.ts";
 import type { KeptDisk } from "../helpers/kept-volumes.ts";
 
@@ -46,8 +47,8 @@ const FAULTS: Record<string, (cluster: KeptCluster, disk: KeptDisk) => unknown> 
   "Drover only observes": ({ world }) => world.turn("observe"),
 };
 
-describe.each(Object.keys(CAUSES))("in %s", (cause) => {
-  describe.each(Object.keys(FAULTS))("%s", (fault) => {
+describe.each(gateRow(Object.keys(CAUSES), "a restore"))("in %s", (cause) => {
+  describe.each(gateRow(Object.keys(FAULTS), "the old host is cut off"))("%s", (fault) => {
     it.each(Object.keys(STEPS))("when %s", async (step) => {
       const cluster = await KeptCluster.started({
         pool: cause === "a patch" ? { patching: PATCHING } : {},

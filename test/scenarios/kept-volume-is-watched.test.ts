@@ -4,6 +4,7 @@ import { SweepItem } from "../../core/contracts/stored/sweep-item.ts";
 import { SWEEP_ITEM } from "../../core/contracts/stored/table.ts";
 import { volumesOn } from "../../views/kept-volumes.ts";
 import { volumeProblems } from "../../views/problems/services.ts";
+import { gateRow, outsideGate } from "../helpers/gate.ts";
 import { keptDiskOf } from "../helpers/kept-volumes.ts";
 import { SHIPPED, WholeCluster } from "../helpers/whole-cluster.ts";
 
@@ -29,7 +30,7 @@ async function deployed(edit = (file: string) => file) {
   };
 }
 
-it.each(["usedPercent", "inodesUsedPercent"])(
+it.each(gateRow(["usedPercent", "inodesUsedPercent"]))(
   "a volume whose %s rises is named with its edit, and costs no node",
   async (field) => {
     const { world, clock, id, disk, problems, mails, report } = await deployed();
@@ -58,140 +59,145 @@ it.each(["usedPercent", "inodesUsedPercent"])(
   },
 );
 
-it("a full volume is in the diagnosis, and stays reported while its node is replaced", async () => {
-  const { world, clock, id, disk, mails } = await deployed();
-  disk.usage.usedPercent = 97;
-  world.ask("Diagnose Nodes", { nodes: [id] });
-  await clock.advance(180);
-  expect(JSON.stringify(world.table.items())).toContain("kept volume database: 97% used");
-  world.setImage("database", { bootSeconds: 500 });
-  world.aws.ec2.terminate(id);
-  await clock.advance(900);
-  expect([world.alarmStates("volume-full"), mails(/is over/)]).toEqual([["ALARM"], 0]);
-});
-
-it("a usage that Nomad does not report is named after an hour, and costs no node", async () => {
-  const { world, clock, id, node, problems, report } = await deployed();
-  node.mounts = {};
-  await clock.advance(HOUR - 60);
-  expect([problems(), volumesOn(id, report(), clock.now())]).toEqual([[], [{ name: "database" }]]);
-  await clock.advance(300);
-  expect(problems()).toEqual([expect.stringContaining("is not measured")]);
-  expect([world.alarmStates("volume-filling"), world.serving("database")]).toEqual([
-    ["ALARM"],
-    [id],
-  ]);
-});
-
-describe("a failed mount", () => {
-  it("is healed once, and then the host stays and the owner is called", async () => {
-    const { world, clock, id, disk, problems, mails } = await deployed();
-    disk.setFailed(PATH);
-    await clock.advance(120);
-    expect(problems()).toEqual(["bad: Kept volume database of pool database has failed"]);
-    await clock.advance(1_200);
-    const [second] = world.serving("database");
-    expect([undefined, id]).not.toContain(second);
-    expect(world.nomad.serving("db")).toHaveLength(1);
-    expect([problems(), world.alarmStates("volume-unusable")]).toEqual([[], []]);
-
-    disk.setFailed(PATH);
-    await clock.advance(2.5 * HOUR);
-    expect([world.serving("database"), world.alarmStates("volume-unusable")]).toEqual([
-      [second],
-      ["ALARM"],
-    ]);
-    expect([mails(/the disk is the likely cause/), mails(/restore a backup/)]).toEqual([1, 1]);
-    // As after a restore.
-    world.ask("Replace Nodes", { nodes: [second] });
+outsideGate(() => {
+  it("a full volume is in the diagnosis, and stays reported while its node is replaced", async () => {
+    const { world, clock, id, disk, mails } = await deployed();
+    disk.usage.usedPercent = 97;
+    world.ask("Diagnose Nodes", { nodes: [id] });
+    await clock.advance(180);
+    expect(JSON.stringify(world.table.items())).toContain("kept volume database: 97% used");
+    world.setImage("database", { bootSeconds: 500 });
+    world.aws.ec2.terminate(id);
     await clock.advance(900);
-    expect(world.alarmStates("volume-unusable")).toEqual(["ALARM", "OK"]);
+    expect([world.alarmStates("volume-full"), mails(/is over/)]).toEqual([["ALARM"], 0]);
   });
 
-  it.each([
-    ["that works again", PATH, false],
-    ["of another path", "/srv/other", true],
-  ])("%s costs no node", async (_, path, staysFailed) => {
-    const { world, clock, id, disk } = await deployed();
-    disk.setFailed(path);
-    await clock.advance(300);
-    disk.setFailed(path, staysFailed);
-    await clock.advance(1_200);
-    expect([world.serving("database"), world.alarmStates("volume-unusable")]).toEqual([[id], []]);
-  });
-});
-
-it("a replacement that fails before the database is healthy does not wait for its predecessor's drain", async () => {
-  const { world, clock, id, mails } = await deployed();
-  world.ask("Replace Nodes", { nodes: [id] });
-  const findNext = () => world.serving("database").find((each) => each !== id);
-  await clock.until(() => findNext() !== undefined, 900);
-  const second = findNext();
-  await world.breakAgent(second, "nomad");
-  await clock.advance(25 * 60);
-  const hosts = world.nomad.serving("db").map(({ nodeName }) => nodeName);
-  expect(hosts.filter((each) => ![id, second].includes(each))).toHaveLength(1);
-  expect(world.runs).toMatchObject([{ outcome: "incomplete" }]);
-  expect(mails(/Replace Nodes.*could not be placed: db/)).toBe(1);
-});
-
-it("a volume that a dynamic one has displaced is urgent, until Nomad offers it again", async () => {
-  const { world, clock, node, problems, mails } = await deployed();
-  for (const [dynamicVolumes, hostVolumes] of [
-    [["database"], ["database"]],
-    [[], []],
-  ]) {
-    Object.assign(node, { dynamicVolumes, hostVolumes });
-    await clock.advance(300);
-    expect(problems()).toEqual(["bad: Kept volume database of pool database is hidden"]);
-  }
-  node.hostVolumes = ["database"];
-  await clock.advance(600);
-  expect([world.alarmStates("volume-unusable"), mails(/Delete the dynamic volume/)]).toEqual([
-    ["ALARM", "OK"],
-    1,
-  ]);
-});
-
-it("a node that is older than its pool's volume hides nothing", async () => {
-  const { clock, node, problems } = await deployed();
-  Object.assign(node, { hostVolumes: [], mounts: {}, meta: {} });
-  await clock.advance(HOUR + 300);
-  expect(problems()).toEqual([]);
-});
-
-describe("backups", () => {
-  it("that never complete are reported after five hours, until one does", async () => {
-    const { world, clock, disk, problems, mails } = await deployed();
-    disk.backupState = "pending";
-    await clock.advance(4.5 * HOUR);
-    expect(problems()).toEqual([]);
-    await clock.advance(HOUR);
-    expect(problems()).toEqual([
-      "warn: Kept volume database of pool database has no recent backup",
+  it("a usage that Nomad does not report is named after an hour, and costs no node", async () => {
+    const { world, clock, id, node, problems, report } = await deployed();
+    node.mounts = {};
+    await clock.advance(HOUR - 60);
+    expect([problems(), volumesOn(id, report(), clock.now())]).toEqual([
+      [],
+      [{ name: "database" }],
     ]);
-    disk.backupState = "completed";
-    await clock.advance(1.5 * HOUR);
-    expect([world.alarmStates("volume-backup-too-old"), mails(/no completed snapshot/)]).toEqual([
+    await clock.advance(300);
+    expect(problems()).toEqual([expect.stringContaining("is not measured")]);
+    expect([world.alarmStates("volume-filling"), world.serving("database")]).toEqual([
+      ["ALARM"],
+      [id],
+    ]);
+  });
+
+  describe("a failed mount", () => {
+    it("is healed once, and then the host stays and the owner is called", async () => {
+      const { world, clock, id, disk, problems, mails } = await deployed();
+      disk.setFailed(PATH);
+      await clock.advance(120);
+      expect(problems()).toEqual(["bad: Kept volume database of pool database has failed"]);
+      await clock.advance(1_200);
+      const [second] = world.serving("database");
+      expect([undefined, id]).not.toContain(second);
+      expect(world.nomad.serving("db")).toHaveLength(1);
+      expect([problems(), world.alarmStates("volume-unusable")]).toEqual([[], []]);
+
+      disk.setFailed(PATH);
+      await clock.advance(2.5 * HOUR);
+      expect([world.serving("database"), world.alarmStates("volume-unusable")]).toEqual([
+        [second],
+        ["ALARM"],
+      ]);
+      expect([mails(/the disk is the likely cause/), mails(/restore a backup/)]).toEqual([1, 1]);
+      // As after a restore.
+      world.ask("Replace Nodes", { nodes: [second] });
+      await clock.advance(900);
+      expect(world.alarmStates("volume-unusable")).toEqual(["ALARM", "OK"]);
+    });
+
+    it.each([
+      ["that works again", PATH, false],
+      ["of another path", "/srv/other", true],
+    ])("%s costs no node", async (_, path, staysFailed) => {
+      const { world, clock, id, disk } = await deployed();
+      disk.setFailed(path);
+      await clock.advance(300);
+      disk.setFailed(path, staysFailed);
+      await clock.advance(1_200);
+      expect([world.serving("database"), world.alarmStates("volume-unusable")]).toEqual([[id], []]);
+    });
+  });
+
+  it("a replacement that fails before the database is healthy does not wait for its predecessor's drain", async () => {
+    const { world, clock, id, mails } = await deployed();
+    world.ask("Replace Nodes", { nodes: [id] });
+    const findNext = () => world.serving("database").find((each) => each !== id);
+    await clock.until(() => findNext() !== undefined, 900);
+    const second = findNext();
+    await world.breakAgent(second, "nomad");
+    await clock.advance(25 * 60);
+    const hosts = world.nomad.serving("db").map(({ nodeName }) => nodeName);
+    expect(hosts.filter((each) => ![id, second].includes(each))).toHaveLength(1);
+    expect(world.runs).toMatchObject([{ outcome: "incomplete" }]);
+    expect(mails(/Replace Nodes.*could not be placed: db/)).toBe(1);
+  });
+
+  it("a volume that a dynamic one has displaced is urgent, until Nomad offers it again", async () => {
+    const { world, clock, node, problems, mails } = await deployed();
+    for (const [dynamicVolumes, hostVolumes] of [
+      [["database"], ["database"]],
+      [[], []],
+    ]) {
+      Object.assign(node, { dynamicVolumes, hostVolumes });
+      await clock.advance(300);
+      expect(problems()).toEqual(["bad: Kept volume database of pool database is hidden"]);
+    }
+    node.hostVolumes = ["database"];
+    await clock.advance(600);
+    expect([world.alarmStates("volume-unusable"), mails(/Delete the dynamic volume/)]).toEqual([
       ["ALARM", "OK"],
       1,
     ]);
   });
 
-  it("have ended for a volume whose restore is left unfinished", async () => {
-    const { world, clock, id, problems } = await deployed();
-    const [volume] = world.config.cluster.pools.find(({ name }) => name === "database").volumes;
-    const deploy = (fromSnapshot?: string, seconds = HOUR + 120) =>
-      Object.assign(volume, { fromSnapshot }) && clock.advance(seconds).then(problems);
-    expect(await deploy("snap-1")).toEqual([expect.stringContaining("is not in use")]);
-    expect(await deploy(undefined, 120)).toEqual([]);
-    await deploy("snap-1", 120);
-    world.ask("Replace Nodes", { nodes: [id] });
-    expect(await deploy("snap-1")).toEqual([]);
+  it("a node that is older than its pool's volume hides nothing", async () => {
+    const { clock, node, problems } = await deployed();
+    Object.assign(node, { hostVolumes: [], mounts: {}, meta: {} });
+    await clock.advance(HOUR + 300);
+    expect(problems()).toEqual([]);
   });
 
-  it("that are switched off are not expected", async () => {
-    const { report } = await deployed((file) => file.replace("backupHours: 1", "backupDays: 0"));
-    expect(report().volumes.map(({ backups }) => backups)).toEqual([undefined]);
+  describe("backups", () => {
+    it("that never complete are reported after five hours, until one does", async () => {
+      const { world, clock, disk, problems, mails } = await deployed();
+      disk.backupState = "pending";
+      await clock.advance(4.5 * HOUR);
+      expect(problems()).toEqual([]);
+      await clock.advance(HOUR);
+      expect(problems()).toEqual([
+        "warn: Kept volume database of pool database has no recent backup",
+      ]);
+      disk.backupState = "completed";
+      await clock.advance(1.5 * HOUR);
+      expect([world.alarmStates("volume-backup-too-old"), mails(/no completed snapshot/)]).toEqual([
+        ["ALARM", "OK"],
+        1,
+      ]);
+    });
+
+    it("have ended for a volume whose restore is left unfinished", async () => {
+      const { world, clock, id, problems } = await deployed();
+      const [volume] = world.config.cluster.pools.find(({ name }) => name === "database").volumes;
+      const deploy = (fromSnapshot?: string, seconds = HOUR + 120) =>
+        Object.assign(volume, { fromSnapshot }) && clock.advance(seconds).then(problems);
+      expect(await deploy("snap-1")).toEqual([expect.stringContaining("is not in use")]);
+      expect(await deploy(undefined, 120)).toEqual([]);
+      await deploy("snap-1", 120);
+      world.ask("Replace Nodes", { nodes: [id] });
+      expect(await deploy("snap-1")).toEqual([]);
+    });
+
+    it("that are switched off are not expected", async () => {
+      const { report } = await deployed((file) => file.replace("backupHours: 1", "backupDays: 0"));
+      expect(report().volumes.map(({ backups }) => backups)).toEqual([undefined]);
+    });
   });
 });

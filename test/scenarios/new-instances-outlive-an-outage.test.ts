@@ -12,6 +12,7 @@ import {
   stallLambda,
 } from "../helpers/aws-outages.ts";
 import { requireCertificates } from "../helpers/certify.ts";
+import { gateRow, outsideGate } from "../helpers/gate.ts";
 import { KeptCluster } from "../helpers/kept-cluster.ts";
 import { SHIPPED, WholeCluster } from "../helpers/whole-cluster.ts";
 
@@ -46,134 +47,142 @@ async function scaleUpInto(service: string, minutes: number, isIntroduced: boole
   return { replicas: nomad.serving("web").length, terminated: terminated.length };
 }
 
-it.each([
-  ["Lambda", 20, false],
-  ["Lambda", 20, true],
-  // Nomad's token expires while the machine waits for its certificate, and later the parameter does.
-  ["Lambda", 45, true],
-  ["Lambda", 115, true],
-  ["DynamoDB", 20, true],
-  ["Parameter Store", 20, false],
-  ["EventBridge", 20, true],
-])("new instances join when %s is back after %d minutes (introduced: %s)", async (...outage) => {
+it.each(
+  gateRow([
+    ["Lambda", 20, false],
+    ["Lambda", 20, true],
+    // Nomad's token expires while the machine waits for its certificate, and later the parameter does.
+    ["Lambda", 45, true],
+    ["Lambda", 115, true],
+    ["DynamoDB", 20, true],
+    ["Parameter Store", 20, false],
+    ["EventBridge", 20, true],
+  ]),
+)("new instances join when %s is back after %d minutes (introduced: %s)", async (...outage) => {
   expect(await scaleUpInto(...outage)).toEqual({ replicas: 5, terminated: 0 });
 });
 
-it("an instance that does not boot is still abandoned, when its own time is over", async () => {
-  const world = await WholeCluster.deployed(SHIPPED.production());
-  world.setImage("ingress", { failure: { kind: "never-boots" } });
-  world.aws.autoScaling.updateGroup(world.pool("ingress").name, { max: 4, desired: 4 });
-  await world.clock.advance(5 * 60);
-  const recover = stallLambda(world);
-  await world.clock.advance(20 * 60);
-  recover();
-  const minutes = await minutesUntil(world, () => world.metricValues(METRICS.joinAbandoned)[0], 20);
-  expect(minutes).toBeCloseTo(15 - 5, -0.5);
-});
-
-// June 2023 had deliveries 801 s late. The launch's event is late, and then that of the certificate request.
-it("a late EventBridge costs the database's new host at most twice its delay", async () => {
-  async function minutesDown(lateSeconds: number): Promise<number> {
+outsideGate(() => {
+  it("an instance that does not boot is still abandoned, when its own time is over", async () => {
     const world = await WholeCluster.deployed(SHIPPED.production());
-    const { nomad, clock } = world;
-    await requireCertificates(world);
-    const placement = { nodePool: "database", hostVolume: "database" };
-    nomad.registerJob({ id: "database", check: true, warmUpSeconds: 20, ...placement });
-    await clock.advance(90);
-    delayEventBridge(world, () => lateSeconds);
-    await failHost(world, world.serving("database")[0]);
-    return minutesUntil(world, () => nomad.serving("database").length > 0, 60);
-  }
-  // In time, Drover finds the dead host before Auto Scaling does. A plain group needs eight minutes.
-  expect(await minutesDown(30)).toBeLessThanOrEqual(8 + 1);
-  expect(await minutesDown(801)).toBeLessThanOrEqual(8 + (2 * 801) / 60);
-});
-
-describe("a kept pool's new instance, which its launch hook has let in after two hours", () => {
-  async function outlast(kept: KeptCluster, meanwhile?: () => Promise<void>): Promise<string> {
-    const { world, standby } = kept;
+    world.setImage("ingress", { failure: { kind: "never-boots" } });
+    world.aws.autoScaling.updateGroup(world.pool("ingress").name, { max: 4, desired: 4 });
+    await world.clock.advance(5 * 60);
     const recover = stallLambda(world);
-    refuseLaunches(world);
-    await meanwhile?.();
-    await world.clock.advance(2.1 * 3_600);
-    expect(kept.group.members.get(standby).lifecycleState).toBe("InService");
+    await world.clock.advance(20 * 60);
     recover();
-    return standby;
-  }
-
-  const isStandingBy = ({ world, standby }: KeptCluster) =>
-    standby && world.record(standby)?.progress.join?.standby;
-
-  it.each([
-    ["that Drover had not heard of", ({ standby }: KeptCluster) => standby],
-    ["that stood by", isStandingBy],
-  ])("takes over from a host that has died, as one %s", async (_, isReached) => {
-    const kept = await KeptCluster.started();
-    kept.replace();
-    await kept.until(() => isReached(kept));
-    const standby = await outlast(kept, () => failHost(kept.world, kept.first));
-    await kept.until(() => kept.host === standby, 600);
-    await kept.until(() => !kept.unrest);
-    expect([kept.host, kept.hadTwoNodes]).toEqual([standby, false]);
+    const minutes = await minutesUntil(
+      world,
+      () => world.metricValues(METRICS.joinAbandoned)[0],
+      20,
+    );
+    expect(minutes).toBeCloseTo(15 - 5, -0.5);
   });
 
-  async function afterHostDied() {
-    const kept = await KeptCluster.started();
-    kept.replace();
-    await kept.until(() => isStandingBy(kept));
-    return { kept, standby: await outlast(kept, () => failHost(kept.world, kept.first)) };
-  }
-
-  it("tells the owner why it can't mount the volume", async () => {
-    const { kept } = await afterHostDied();
-    kept.firstDisk.isDamaged = true;
-    await kept.world.clock.advance(600);
-    expect(kept.mailed).toContain("has no readable file system");
+  // June 2023 had deliveries 801 s late. The launch's event is late, and then that of the certificate request.
+  it("a late EventBridge costs the database's new host at most twice its delay", async () => {
+    async function minutesDown(lateSeconds: number): Promise<number> {
+      const world = await WholeCluster.deployed(SHIPPED.production());
+      const { nomad, clock } = world;
+      await requireCertificates(world);
+      const placement = { nodePool: "database", hostVolume: "database" };
+      nomad.registerJob({ id: "database", check: true, warmUpSeconds: 20, ...placement });
+      await clock.advance(90);
+      delayEventBridge(world, () => lateSeconds);
+      await failHost(world, world.serving("database")[0]);
+      return minutesUntil(world, () => nomad.serving("database").length > 0, 60);
+    }
+    // In time, Drover finds the dead host before Auto Scaling does. A plain group needs eight minutes.
+    expect(await minutesDown(30)).toBeLessThanOrEqual(8 + 1);
+    expect(await minutesDown(801)).toBeLessThanOrEqual(8 + (2 * 801) / 60);
   });
 
-  it("is replaced if it dies before it has joined", async () => {
-    const { kept, standby } = await afterHostDied();
-    kept.world.aws.autoScaling.setLacksCapacity(kept.group.name, false);
-    await kept.kill(standby);
-    await kept.until(() => kept.host && kept.host !== kept.first, 600);
-    expect(kept.group.members.get(standby)?.lifecycleState).not.toBe("InService");
-    expect(kept.hadTwoNodes).toBe(false);
-  });
+  describe("a kept pool's new instance, which its launch hook has let in after two hours", () => {
+    async function outlast(kept: KeptCluster, meanwhile?: () => Promise<void>): Promise<string> {
+      const { world, standby } = kept;
+      const recover = stallLambda(world);
+      refuseLaunches(world);
+      await meanwhile?.();
+      await world.clock.advance(2.1 * 3_600);
+      expect(kept.group.members.get(standby).lifecycleState).toBe("InService");
+      recover();
+      return standby;
+    }
 
-  it("gets no new token once it has failed to join, since its successor does not wait for it", async () => {
-    const { kept, standby } = await afterHostDied();
-    const { world } = kept;
-    kept.firstDisk.isDamaged = true;
-    kept.group.members.get(standby).protectedFromScaleIn = true;
-    await kept.until(() => world.record(standby).progress.join.verdict, 1_800);
-    const before = world.history(standby).length;
-    await world.clock.advance(50 * 60);
-    expect(world.history(standby).slice(before).join("\n")).not.toContain("renewed");
-  });
+    const isStandingBy = ({ world, standby }: KeptCluster) =>
+      standby && world.record(standby)?.progress.join?.standby;
 
-  it("does not wait for a second new instance that waits for it", async () => {
-    const kept = await KeptCluster.started();
-    const { world, group } = kept;
-    const recover = stallLambda(world);
-    world.aws.autoScaling.updateGroup(group.name, { desired: 2 });
-    await world.clock.advance(60);
-    await failHost(world, kept.first);
-    world.aws.ec2.terminate(kept.first);
-    await world.clock.advance(4.5 * 3_600);
-    const states = [...group.members.values()].map((each) => each.lifecycleState);
-    expect(states).toEqual(["InService", "InService"]);
-    recover();
-    await kept.until(() => kept.host && kept.host !== kept.first, 600);
-    expect(kept.hadTwoNodes).toBe(false);
-  });
+    it.each([
+      ["that Drover had not heard of", ({ standby }: KeptCluster) => standby],
+      ["that stood by", isStandingBy],
+    ])("takes over from a host that has died, as one %s", async (_, isReached) => {
+      const kept = await KeptCluster.started();
+      kept.replace();
+      await kept.until(() => isReached(kept));
+      const standby = await outlast(kept, () => failHost(kept.world, kept.first));
+      await kept.until(() => kept.host === standby, 600);
+      await kept.until(() => !kept.unrest);
+      expect([kept.host, kept.hadTwoNodes]).toEqual([standby, false]);
+    });
 
-  it("waits for a predecessor that still serves, and then takes over", async () => {
-    const kept = await KeptCluster.started();
-    kept.replace();
-    await kept.until(() => isStandingBy(kept));
-    const standby = await outlast(kept);
-    expect(kept.downSeconds).toBe(0);
-    await kept.ended();
-    expect([kept.host, kept.hadTwoNodes], kept.journal.join("\n")).toEqual([standby, false]);
+    async function afterHostDied() {
+      const kept = await KeptCluster.started();
+      kept.replace();
+      await kept.until(() => isStandingBy(kept));
+      return { kept, standby: await outlast(kept, () => failHost(kept.world, kept.first)) };
+    }
+
+    it("tells the owner why it can't mount the volume", async () => {
+      const { kept } = await afterHostDied();
+      kept.firstDisk.isDamaged = true;
+      await kept.world.clock.advance(600);
+      expect(kept.mailed).toContain("has no readable file system");
+    });
+
+    it("is replaced if it dies before it has joined", async () => {
+      const { kept, standby } = await afterHostDied();
+      kept.world.aws.autoScaling.setLacksCapacity(kept.group.name, false);
+      await kept.kill(standby);
+      await kept.until(() => kept.host && kept.host !== kept.first, 600);
+      expect(kept.group.members.get(standby)?.lifecycleState).not.toBe("InService");
+      expect(kept.hadTwoNodes).toBe(false);
+    });
+
+    it("gets no new token once it has failed to join, since its successor does not wait for it", async () => {
+      const { kept, standby } = await afterHostDied();
+      const { world } = kept;
+      kept.firstDisk.isDamaged = true;
+      kept.group.members.get(standby).protectedFromScaleIn = true;
+      await kept.until(() => world.record(standby).progress.join.verdict, 1_800);
+      const before = world.history(standby).length;
+      await world.clock.advance(50 * 60);
+      expect(world.history(standby).slice(before).join("\n")).not.toContain("renewed");
+    });
+
+    it("does not wait for a second new instance that waits for it", async () => {
+      const kept = await KeptCluster.started();
+      const { world, group } = kept;
+      const recover = stallLambda(world);
+      world.aws.autoScaling.updateGroup(group.name, { desired: 2 });
+      await world.clock.advance(60);
+      await failHost(world, kept.first);
+      world.aws.ec2.terminate(kept.first);
+      await world.clock.advance(4.5 * 3_600);
+      const states = [...group.members.values()].map((each) => each.lifecycleState);
+      expect(states).toEqual(["InService", "InService"]);
+      recover();
+      await kept.until(() => kept.host && kept.host !== kept.first, 600);
+      expect(kept.hadTwoNodes).toBe(false);
+    });
+
+    it("waits for a predecessor that still serves, and then takes over", async () => {
+      const kept = await KeptCluster.started();
+      kept.replace();
+      await kept.until(() => isStandingBy(kept));
+      const standby = await outlast(kept);
+      expect(kept.downSeconds).toBe(0);
+      await kept.ended();
+      expect([kept.host, kept.hadTwoNodes], kept.journal.join("\n")).toEqual([standby, false]);
+    });
   });
 });

@@ -1,6 +1,7 @@
 // A cluster from `drover init`, with all functions. Tasks fail, and the cause is the node, its image, or a database.
 import { expect, it } from "vitest";
 import { METRICS } from "../../core/contracts/names.ts";
+import { gateRow, outsideGate } from "../helpers/gate.ts";
 import { SHIPPED, WholeCluster } from "../helpers/whole-cluster.ts";
 
 async function running(counts, job = {}) {
@@ -16,7 +17,7 @@ async function running(counts, job = {}) {
 }
 
 // With `hang`, Docker still answers Nomad's fingerprint (hashicorp/nomad#6598), and Nomad gives batch jobs no verdict.
-it.each(["hang", "driver"])(
+it.each(gateRow(["hang", "driver"]))(
   "periodic jobs run again after their starts on one node end in %s",
   async (how) => {
     const { world, nomad, clock } = await running({ web: 2 });
@@ -36,20 +37,26 @@ it.each(["hang", "driver"])(
   },
 );
 
-// The containers of one node lose their network and keep running (hashicorp/nomad#19962). Nomad moves nothing.
-it.each([
-  ["fails", false],
-  ["passes", true],
-])("services whose checks fail on one node return if its probe %s", async (_, sparesProbe) => {
-  const counts = { web: 3, api: 2, wiki: 1, mail: 1 };
-  const { nomad, clock, serving } = await running(counts, { memoryMb: 14_000 });
-  nomad.setFault(nomad.serving("wiki")[0].nodeId, { how: "check", hitsRunning: true, sparesProbe });
-  await clock.advance(30 * 60);
-  expect(serving()).toEqual(counts);
+outsideGate(() => {
+  // The containers of one node lose their network and keep running (hashicorp/nomad#19962). Nomad moves nothing.
+  it.each([
+    ["fails", false],
+    ["passes", true],
+  ])("services whose checks fail on one node return if its probe %s", async (_, sparesProbe) => {
+    const counts = { web: 3, api: 2, wiki: 1, mail: 1 };
+    const { nomad, clock, serving } = await running(counts, { memoryMb: 14_000 });
+    nomad.setFault(nomad.serving("wiki")[0].nodeId, {
+      how: "check",
+      hitsRunning: true,
+      sparesProbe,
+    });
+    await clock.advance(30 * 60);
+    expect(serving()).toEqual(counts);
+  });
 });
 
 // When the services start on another node, their database is back. That proves nothing against the first (hashicorp/nomad#2623).
-it.each([1, 4, 10])(
+it.each(gateRow([1, 4, 10]))(
   "a database that is away for %i minutes during a restart costs no node",
   async (minutes) => {
     const { world, nomad, clock, serving } = await running({ shop: 1, wiki: 1, mail: 1 });
@@ -65,33 +72,35 @@ it.each([1, 4, 10])(
   },
 );
 
-it.each([60, 20])("no node is replaced while all checks fail for %i minutes", async (minutes) => {
-  const counts = { web: 4, api: 2, cart: 2 };
-  const { world, nomad, clock, serving } = await running(counts, { memoryMb: 14_000 });
-  for (const id of Object.keys(counts)) {
-    nomad.setJobFault(id, { how: "check", hitsRunning: true });
-    clock.in(120 + minutes * 60, () => nomad.setJobFault(id, undefined));
-  }
-  await clock.advance(120);
-  // Its replicas start on a new node, where they have never worked.
-  world.aws.ec2.terminate(world.serving()[1]);
-  await clock.advance((minutes + 30) * 60);
-  expect([serving(), world.counted.has(METRICS.healReplaced)]).toEqual([counts, false]);
-});
+outsideGate(() => {
+  it.each([60, 20])("no node is replaced while all checks fail for %i minutes", async (minutes) => {
+    const counts = { web: 4, api: 2, cart: 2 };
+    const { world, nomad, clock, serving } = await running(counts, { memoryMb: 14_000 });
+    for (const id of Object.keys(counts)) {
+      nomad.setJobFault(id, { how: "check", hitsRunning: true });
+      clock.in(120 + minutes * 60, () => nomad.setJobFault(id, undefined));
+    }
+    await clock.advance(120);
+    // Its replicas start on a new node, where they have never worked.
+    world.aws.ec2.terminate(world.serving()[1]);
+    await clock.advance((minutes + 30) * 60);
+    expect([serving(), world.counted.has(METRICS.healReplaced)]).toEqual([counts, false]);
+  });
 
-it("healing stops and raises its alarm if a new instance fails the probe, too", async () => {
-  const counts = { web: 2, wiki: 1 };
-  const { world, nomad, clock, serving } = await running(counts);
-  const [broken] = world.serving();
-  world.setImage("default", { failure: { kind: "tasks-fail", how: "setup" } });
-  nomad.setFault(world.nodeId(broken), { how: "setup" });
-  for (const allocation of world.running(broken)) nomad.stopAllocation(allocation);
-  await clock.advance(110 * 60);
-  const replaced = world.journal.filter(({ outcome }) => outcome === "to-be-replaced");
-  expect(replaced.filter(({ nodeId }) => nodeId !== broken)).toEqual([]);
-  expect(world.counted.has(METRICS.healBreakerOpen)).toBe(true);
-  // The breaker tries again.
-  world.setImage("default");
-  await clock.advance(2 * 3_600);
-  expect(serving()).toEqual(counts);
+  it("healing stops and raises its alarm if a new instance fails the probe, too", async () => {
+    const counts = { web: 2, wiki: 1 };
+    const { world, nomad, clock, serving } = await running(counts);
+    const [broken] = world.serving();
+    world.setImage("default", { failure: { kind: "tasks-fail", how: "setup" } });
+    nomad.setFault(world.nodeId(broken), { how: "setup" });
+    for (const allocation of world.running(broken)) nomad.stopAllocation(allocation);
+    await clock.advance(110 * 60);
+    const replaced = world.journal.filter(({ outcome }) => outcome === "to-be-replaced");
+    expect(replaced.filter(({ nodeId }) => nodeId !== broken)).toEqual([]);
+    expect(world.counted.has(METRICS.healBreakerOpen)).toBe(true);
+    // The breaker tries again.
+    world.setImage("default");
+    await clock.advance(2 * 3_600);
+    expect(serving()).toEqual(counts);
+  });
 });

@@ -1,8 +1,9 @@
 // An alarm names no job, and speaks only when its state changes. The shipped files have no section `notifications`.
 import { expect, it } from "vitest";
+import { gateRow } from "../helpers/gate.ts";
 import { SHIPPED, WholeCluster } from "../helpers/whole-cluster.ts";
 
-it.each(["init", "production"])(
+it.each(gateRow(["init", "production"]))(
   "the owner of the unchanged file %s hears of two outages, and of their ends",
   async (file) => {
     const world = await WholeCluster.deployed(SHIPPED[file]());

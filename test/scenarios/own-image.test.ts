@@ -3,6 +3,7 @@ import { expect, it } from "vitest";
 import { parse, stringify } from "yaml";
 import { DEFAULT_IMAGE } from "../../local/aws/ec2/launch-template.ts";
 import { deployVersions, FIRST_VERSIONS } from "../../local/servers/deployment.ts";
+import { outsideGate } from "../helpers/gate.ts";
 import { BAD, NEW } from "../helpers/patching.ts";
 import { SHIPPED, WholeCluster } from "../helpers/whole-cluster.ts";
 
@@ -38,17 +39,19 @@ async function published(value: string, owner = OWNER) {
   return { world, images, alarm: world.alarmStates("image-rejected").at(-1) };
 }
 
-it("a good image replaces the machines", async () => {
-  const { images, alarm } = await published(NEW);
-  expect(images).toEqual([NEW, NEW]);
-  expect(alarm).not.toBe("ALARM");
-});
+outsideGate(() => {
+  it("a good image replaces the machines", async () => {
+    const { images, alarm } = await published(NEW);
+    expect(images).toEqual([NEW, NEW]);
+    expect(alarm).not.toBe("ALARM");
+  });
 
-it("an image on which the script fails is taken back, and wakes nobody", async () => {
-  const { world, images, alarm } = await published(BAD);
-  expect(world.runs[0].why).toContain("the setup script failed");
-  expect([...images, alarm]).toEqual([DEFAULT_IMAGE, DEFAULT_IMAGE, "ALARM"]);
-  expect(world.alarmStates("setup-failing")).toEqual([]);
+  it("an image on which the script fails is taken back, and wakes nobody", async () => {
+    const { world, images, alarm } = await published(BAD);
+    expect(world.runs[0].why).toContain("the setup script failed");
+    expect([...images, alarm]).toEqual([DEFAULT_IMAGE, DEFAULT_IMAGE, "ALARM"]);
+    expect(world.alarmStates("setup-failing")).toEqual([]);
+  });
 });
 
 it("a stranger's image is never launched, and the owner is told", async () => {

@@ -3,6 +3,7 @@ import { describe, expect, it } from "vitest";
 import { isProbeJob } from "../../core/contracts/probe.ts";
 import type { NodeFault } from "../../local/nomad/task-faults.ts";
 import { deployVersions, FIRST_VERSIONS } from "../../local/servers/deployment.ts";
+import { gateRow, outsideGate } from "../helpers/gate.ts";
 import { SHIPPED, WholeCluster } from "../helpers/whole-cluster.ts";
 
 const LATE_CRASH: NodeFault = { how: "crash", afterSeconds: 180, jobs: ["search"] };
@@ -45,11 +46,13 @@ async function deployed({ minSize = 1, maxSize = 3, fault = undefined as NodeFau
 }
 
 describe("the node that is drained for the trial", () => {
-  it.each([
-    { pool: "of one node", minSize: 1, maxSize: 3 },
-    { pool: "that is full and at its maximum", minSize: 1, maxSize: 1 },
-    { pool: "whose other node is empty", minSize: 2, maxSize: 3 },
-  ])("takes a service back that crashes late, in a pool $pool", async (sizes) => {
+  it.each(
+    gateRow([
+      { pool: "of one node", minSize: 1, maxSize: 3 },
+      { pool: "that is full and at its maximum", minSize: 1, maxSize: 1 },
+      { pool: "whose other node is empty", minSize: 2, maxSize: 3 },
+    ]),
+  )("takes a service back that crashes late, in a pool $pool", async (sizes) => {
     const { world, old, hosts, roll, ended } = await deployed({ ...sizes, fault: LATE_CRASH });
     roll();
     expect(await ended()).toMatchObject({
@@ -60,82 +63,89 @@ describe("the node that is drained for the trial", () => {
     expect(old).toContain(hosts()[0]);
   });
 
-  it("stays cordoned until the trial has passed, also beyond the run's time limit", async () => {
-    const { world, clock, pool, old, hosts, rollUntilTrial, ended } = await deployed();
-    await rollUntilTrial({ within: "10m" });
-    await clock.advance(12 * 60);
-    expect([pool.members.has(old[0]), world.serving()]).toEqual([true, hosts()]);
+  outsideGate(() => {
+    it("stays cordoned until the trial has passed, also beyond the run's time limit", async () => {
+      const { world, clock, pool, old, hosts, rollUntilTrial, ended } = await deployed();
+      await rollUntilTrial({ within: "10m" });
+      await clock.advance(12 * 60);
+      expect([pool.members.has(old[0]), world.serving()]).toEqual([true, hosts()]);
 
-    expect(await ended()).toMatchObject({ outcome: "done" });
-    expect([...pool.members.keys()]).toEqual(hosts());
-  });
-
-  it("stays for a whole trial of the services, if its drain was blocked at first", async () => {
-    const { nomad, clock, old, hosts, roll, ended } = await deployed({ fault: LATE_CRASH });
-    nomad.registerJob({ id: "notes", disk: { sticky: true } });
-    roll({ blocked: "wait" });
-    await clock.advance(18 * 60);
-    nomad.stopJob("notes");
-    expect(await ended()).toMatchObject({ outcome: "stopped" });
-    expect(hosts()).toEqual(old);
-  });
-
-  it("is uncordoned for a job that needs it, and replaced after the trial", async () => {
-    const { nomad, clock, pool, old, hosts, rollUntilTrial, ended } = await deployed({
-      maxSize: 2,
+      expect(await ended()).toMatchObject({ outcome: "done" });
+      expect([...pool.members.keys()]).toEqual(hosts());
     });
-    await rollUntilTrial();
-    nomad.registerJob({ id: "shop", memoryMb: 40_000 });
-    await clock.advance(45);
-    expect(hosts("shop")).toEqual(old);
 
-    expect(await ended()).toMatchObject({ restarts: [{ job: "search" }, { job: "shop" }] });
-    expect(pool.members.has(old[0])).toBe(false);
-  });
+    it("stays for a whole trial of the services, if its drain was blocked at first", async () => {
+      const { nomad, clock, old, hosts, roll, ended } = await deployed({ fault: LATE_CRASH });
+      nomad.registerJob({ id: "notes", disk: { sticky: true } });
+      roll({ blocked: "wait" });
+      await clock.advance(18 * 60);
+      nomad.stopJob("notes");
+      expect(await ended()).toMatchObject({ outcome: "stopped" });
+      expect(hosts()).toEqual(old);
+    });
 
-  it("takes the services back if the new instance ends, and the next one has a trial", async () => {
-    const { world, clock, pool, old, hosts, rollUntilTrial, ended } = await deployed();
-    await rollUntilTrial();
-    world.aws.ec2.terminate(hosts()[0]);
-    await clock.advance(15 * 60);
-    expect([pool.members.has(old[0]), hosts().length]).toEqual([true, 1]);
-    expect(await ended()).toMatchObject({ outcome: "done" });
-  });
+    it("is uncordoned for a job that needs it, and replaced after the trial", async () => {
+      const { nomad, clock, pool, old, hosts, rollUntilTrial, ended } = await deployed({
+        maxSize: 2,
+      });
+      await rollUntilTrial();
+      nomad.registerJob({ id: "shop", memoryMb: 40_000 });
+      await clock.advance(45);
+      expect(hosts("shop")).toEqual(old);
 
-  it("uses no disruption budget, and is uncordoned for a drain that needs it", async () => {
-    const { world, nomad, clock, old, hosts, rollUntilTrial } = await deployed({ minSize: 2 });
-    await rollUntilTrial();
-    nomad.registerJob({ id: "shop", memoryMb: 40_000 });
-    await clock.advance(30);
-    world.ask("Drain Nodes", { nodes: hosts("shop") });
-    await clock.advance(180);
-    expect(hosts("shop")).toEqual([old[1]]);
+      expect(await ended()).toMatchObject({ restarts: [{ job: "search" }, { job: "shop" }] });
+      expect(pool.members.has(old[0])).toBe(false);
+    });
+
+    it("takes the services back if the new instance ends, and the next one has a trial", async () => {
+      const { world, clock, pool, old, hosts, rollUntilTrial, ended } = await deployed();
+      await rollUntilTrial();
+      world.aws.ec2.terminate(hosts()[0]);
+      await clock.advance(15 * 60);
+      expect([pool.members.has(old[0]), hosts().length]).toEqual([true, 1]);
+      expect(await ended()).toMatchObject({ outcome: "done" });
+    });
+
+    it("uses no disruption budget, and is uncordoned for a drain that needs it", async () => {
+      const { world, nomad, clock, old, hosts, rollUntilTrial } = await deployed({ minSize: 2 });
+      await rollUntilTrial();
+      nomad.registerJob({ id: "shop", memoryMb: 40_000 });
+      await clock.advance(30);
+      world.ask("Drain Nodes", { nodes: hosts("shop") });
+      await clock.advance(180);
+      expect(hosts("shop")).toEqual([old[1]]);
+    });
   });
 });
 
-it.each([3, 1])(
-  "no service moves to a node that fails its probe, with a maximum of %i",
-  async (maxSize) => {
-    const { world, nomad, old, roll, ended } = await deployed({ maxSize, fault: { how: "hang" } });
-    const before = nomad.serving("search");
-    roll();
-    expect(await ended()).toMatchObject({
-      outcome: "stopped",
-      why: expect.stringContaining("has failed its probe"),
-    });
-    expect([nomad.serving("search"), world.serving()]).toEqual([before, old]);
-    expect([...nomad.state.jobs.values()].filter(({ id }) => isProbeJob(id))).toEqual([]);
-  },
-);
+outsideGate(() => {
+  it.each([3, 1])(
+    "no service moves to a node that fails its probe, with a maximum of %i",
+    async (maxSize) => {
+      const { world, nomad, old, roll, ended } = await deployed({
+        maxSize,
+        fault: { how: "hang" },
+      });
+      const before = nomad.serving("search");
+      roll();
+      expect(await ended()).toMatchObject({
+        outcome: "stopped",
+        why: expect.stringContaining("has failed its probe"),
+      });
+      expect([nomad.serving("search"), world.serving()]).toEqual([before, old]);
+      expect([...nomad.state.jobs.values()].filter(({ id }) => isProbeJob(id))).toEqual([]);
+    },
+  );
 
-it.each([
-  [2, true],
-  [3, false],
-])(
-  "the dry run of two nodes with a maximum of %i says that there is no way back: %s",
-  async (maxSize, says) => {
-    const { roll, ended } = await deployed({ minSize: 2, maxSize });
-    roll({ dryRun: true });
-    expect((await ended()).why.includes("no way back")).toBe(says);
-  },
-);
+  it.each([
+    [2, true],
+    [3, false],
+  ])(
+    "the dry run of two nodes with a maximum of %i says that there is no way back: %s",
+    async (maxSize, says) => {
+      const { roll, ended } = await deployed({ minSize: 2, maxSize });
+      roll({ dryRun: true });
+      expect((await ended()).why.includes("no way back")).toBe(says);
+    },
+  );
+});

@@ -1,6 +1,7 @@
 // With a service's second replica, the allocations of a full node need more than one new node.
 import { expect, it } from "vitest";
 import { deployVersions, FIRST_VERSIONS } from "../../local/servers/deployment.ts";
+import { gateRow, outsideGate } from "../helpers/gate.ts";
 import { SHIPPED, WholeCluster } from "../helpers/whole-cluster.ts";
 
 /** Two outdated nodes, of which one is full. */
@@ -40,7 +41,7 @@ async function deployed({ maxSize = 4, bootSeconds = 90, capacity = "" } = {}) {
   return { world, clock, pool, old, full, hosts, roll, ended };
 }
 
-it.each([30, 90, 200])(
+it.each(gateRow([30, 90, 200], 200))(
   "a roll waits for a second node, which boots in %i s, so that a single replica restarts once",
   async (bootSeconds) => {
     const { clock, pool, old, hosts, roll, ended } = await deployed({ bootSeconds });
@@ -52,29 +53,31 @@ it.each([30, 90, 200])(
   },
 );
 
-it("Replace Nodes, which leaves the other node, uses it at once", async () => {
-  const { world, full, ended } = await deployed();
-  world.ask("Replace Nodes", { nodes: [full] });
-  expect(await ended(300)).toEqual({ outcome: "done", restarts: 1, peak: 3, size: 2 });
-});
+outsideGate(() => {
+  it("Replace Nodes, which leaves the other node, uses it at once", async () => {
+    const { world, full, ended } = await deployed();
+    world.ask("Replace Nodes", { nodes: [full] });
+    expect(await ended(300)).toEqual({ outcome: "done", restarts: 1, peak: 3, size: 2 });
+  });
 
-it.each([
-  ["allows no second node", { maxSize: 3 }],
-  ["would never remove a second node", { capacity: " shrink: never," }],
-])("a roll uses the outdated node at once if the pool %s", async (_, pool) => {
-  const { roll, ended } = await deployed(pool);
-  roll();
-  expect(await ended(600)).toEqual({ outcome: "done", restarts: 2, peak: 3, size: 2 });
-});
+  it.each([
+    ["allows no second node", { maxSize: 3 }],
+    ["would never remove a second node", { capacity: " shrink: never," }],
+  ])("a roll uses the outdated node at once if the pool %s", async (_, pool) => {
+    const { roll, ended } = await deployed(pool);
+    roll();
+    expect(await ended(600)).toEqual({ outcome: "done", restarts: 2, peak: 3, size: 2 });
+  });
 
-it("a roll lifts its cordon and goes on if EC2 does not launch the second node", async () => {
-  const { world, clock, pool, old, hosts, roll, ended } = await deployed();
-  roll();
-  await clock.until(() => pool.members.size === 3, 600);
-  world.aws.autoScaling.setLacksCapacity(pool.name);
-  await clock.until(() => pool.desiredCapacity === 4, 600);
-  await clock.until(() => hosts.size === 2, 420);
-  expect([...pool.members.keys()]).toEqual(expect.arrayContaining(old));
-  world.aws.autoScaling.setLacksCapacity(pool.name, false);
-  expect(await ended()).toMatchObject({ outcome: "done", size: 2 });
+  it("a roll lifts its cordon and goes on if EC2 does not launch the second node", async () => {
+    const { world, clock, pool, old, hosts, roll, ended } = await deployed();
+    roll();
+    await clock.until(() => pool.members.size === 3, 600);
+    world.aws.autoScaling.setLacksCapacity(pool.name);
+    await clock.until(() => pool.desiredCapacity === 4, 600);
+    await clock.until(() => hosts.size === 2, 420);
+    expect([...pool.members.keys()]).toEqual(expect.arrayContaining(old));
+    world.aws.autoScaling.setLacksCapacity(pool.name, false);
+    expect(await ended()).toMatchObject({ outcome: "done", size: 2 });
+  });
 });

@@ -4,6 +4,7 @@ import { expect, it } from "vitest";
 import { createSetupFailures } from "../../core/clients/aws/setup-failures.ts";
 import { modelSurroundings } from "../../local/in-process.ts";
 import { deployVersions, FIRST_VERSIONS } from "../../local/servers/deployment.ts";
+import { outsideGate } from "../helpers/gate.ts";
 import { SHIPPED, WholeCluster } from "../helpers/whole-cluster.ts";
 
 const SETUP = 'setup: { script: "#!/bin/bash" }';
@@ -59,53 +60,55 @@ it("stops a roll with its words, and stays urgent until a machine has joined", a
   expect(world.alarmStates("setup-failing")).toEqual(["ALARM", "OK"]);
 });
 
-it("a script that succeeds at its third attempt disturbs nobody", async () => {
-  const world = await WholeCluster.deployed(FILE);
-  const lines = [FAILED, FAILED, "drover: the setup script has succeeded", "slow", "slow"];
-  deploy(world, () => lines.shift());
-  expect(await roll(world)).toMatchObject({ outcome: "done" });
-  expect(world.alarmStates("setup-failing")).toEqual([]);
-});
-
-it("nor does a package repository that is down for four minutes", async () => {
-  const world = await WholeCluster.deployed(FILE);
-  const endsAt = world.clock.now().getTime() + 240_000;
-  const lines = ["drover: the setup script has succeeded"];
-  deploy(world, () => (world.clock.now().getTime() < endsAt ? FAILED : lines.shift()));
-  expect(await roll(world)).toMatchObject({ outcome: "done" });
-  expect(world.alarmStates("setup-failing")).toEqual([]);
-});
-
-it("a script that is too slow for three attempts is named at the join's deadline", async () => {
-  const world = await WholeCluster.deployed(FILE);
-  const lines = [FAILED];
-  deploy(world, () => lines.shift() ?? "slow");
-  expect((await roll(world)).why).toContain(WORDS);
-});
-
-it("a machine that was launched before the revert does not stop the next roll", async () => {
-  const world = await WholeCluster.deployed(FILE);
-  deploy(world, () => FAILED);
-  world.aws.autoScaling.setDesiredCapacity(world.pool().name, 2);
-  await world.clock.advance(30);
-  deploy(world);
-  expect(await roll(world)).toMatchObject({ outcome: "done" });
-  expect(world.history().join()).toContain(WORDS);
-});
-
-it("stops a roll of the servers, which all stay", async () => {
-  const world = await WholeCluster.deployed(
-    SHIPPED.init().replace(/ {2}servers:.*/, `$&\n    ${SETUP}`),
-  );
-  const old = [...world.group.members.keys()];
-  world.servers.broken = ["consul", "nomad", "vault"];
-  world.aws.ec2.onStateChange(({ id, state }) => {
-    if (state === "running") world.aws.ec2.consoles.append(id, `${FAILED}\r\n`.repeat(3));
+outsideGate(() => {
+  it("a script that succeeds at its third attempt disturbs nobody", async () => {
+    const world = await WholeCluster.deployed(FILE);
+    const lines = [FAILED, FAILED, "drover: the setup script has succeeded", "slow", "slow"];
+    deploy(world, () => lines.shift());
+    expect(await roll(world)).toMatchObject({ outcome: "done" });
+    expect(world.alarmStates("setup-failing")).toEqual([]);
   });
-  world.group.launchTemplate.latest += 1;
-  expect((await roll(world, world.group.name)).why).toContain(WORDS);
-  await world.clock.advance(900);
-  expect(world.members("InService")).toEqual(old);
-  expect(old).toContain(world.leader);
-  expect(world.alarmStates("setup-failing")).toEqual(["ALARM"]);
+
+  it("nor does a package repository that is down for four minutes", async () => {
+    const world = await WholeCluster.deployed(FILE);
+    const endsAt = world.clock.now().getTime() + 240_000;
+    const lines = ["drover: the setup script has succeeded"];
+    deploy(world, () => (world.clock.now().getTime() < endsAt ? FAILED : lines.shift()));
+    expect(await roll(world)).toMatchObject({ outcome: "done" });
+    expect(world.alarmStates("setup-failing")).toEqual([]);
+  });
+
+  it("a script that is too slow for three attempts is named at the join's deadline", async () => {
+    const world = await WholeCluster.deployed(FILE);
+    const lines = [FAILED];
+    deploy(world, () => lines.shift() ?? "slow");
+    expect((await roll(world)).why).toContain(WORDS);
+  });
+
+  it("a machine that was launched before the revert does not stop the next roll", async () => {
+    const world = await WholeCluster.deployed(FILE);
+    deploy(world, () => FAILED);
+    world.aws.autoScaling.setDesiredCapacity(world.pool().name, 2);
+    await world.clock.advance(30);
+    deploy(world);
+    expect(await roll(world)).toMatchObject({ outcome: "done" });
+    expect(world.history().join()).toContain(WORDS);
+  });
+
+  it("stops a roll of the servers, which all stay", async () => {
+    const world = await WholeCluster.deployed(
+      SHIPPED.init().replace(/ {2}servers:.*/, `$&\n    ${SETUP}`),
+    );
+    const old = [...world.group.members.keys()];
+    world.servers.broken = ["consul", "nomad", "vault"];
+    world.aws.ec2.onStateChange(({ id, state }) => {
+      if (state === "running") world.aws.ec2.consoles.append(id, `${FAILED}\r\n`.repeat(3));
+    });
+    world.group.launchTemplate.latest += 1;
+    expect((await roll(world, world.group.name)).why).toContain(WORDS);
+    await world.clock.advance(900);
+    expect(world.members("InService")).toEqual(old);
+    expect(old).toContain(world.leader);
+    expect(world.alarmStates("setup-failing")).toEqual(["ALARM"]);
+  });
 });

@@ -1,4 +1,5 @@
 import { expect, it } from "vitest";
+import { outsideGate } from "../helpers/gate.ts";
 import { ask } from "../helpers/runbooks.ts";
 import { GROUP } from "../helpers/scenario.ts";
 import { FROM_INIT } from "./convergence.ts";
@@ -36,23 +37,25 @@ it("a cordon that is lifted during a failed update breaks an invariant", async (
   );
 });
 
-it("a roll's cordon keeps an updated system job away only if the roll can't see it", async () => {
-  const blind = (world) => {
-    world.nomadOfRuns = async (logIn) => ({ ...(await logIn()), systemJobs: async () => [] });
-  };
-  expect(await broken(systemUpdate(false, 0), roll)).toEqual([]);
-  expect(await broken(blind, systemUpdate(false, 0), roll)).toContain(
-    "no cordon keeps a healthy system job from its nodes",
-  );
-});
+outsideGate(() => {
+  it("a roll's cordon keeps an updated system job away only if the roll can't see it", async () => {
+    const blind = (world) => {
+      world.nomadOfRuns = async (logIn) => ({ ...(await logIn()), systemJobs: async () => [] });
+    };
+    expect(await broken(systemUpdate(false, 0), roll)).toEqual([]);
+    expect(await broken(blind, systemUpdate(false, 0), roll)).toContain(
+      "no cordon keeps a healthy system job from its nodes",
+    );
+  });
 
-it("a deployment during a move finds a healthy replica only if the lowest index moves", async () => {
-  const stopOther = ({ cluster: { nomad } }) => {
-    const stop = nomad.stopAllocation.bind(nomad);
-    nomad.stopAllocation = ({ id }) => stop(nomad.serving("pair").find((each) => each.id !== id));
-  };
-  expect(await broken(deploymentDuringMove(5))).toEqual([]);
-  expect(await broken(stopOther, deploymentDuringMove(5))).toContain(
-    "a deployment during a move finds a healthy replica",
-  );
+  it("a deployment during a move finds a healthy replica only if the lowest index moves", async () => {
+    const stopOther = ({ cluster: { nomad } }) => {
+      const stop = nomad.stopAllocation.bind(nomad);
+      nomad.stopAllocation = ({ id }) => stop(nomad.serving("pair").find((each) => each.id !== id));
+    };
+    expect(await broken(deploymentDuringMove(5))).toEqual([]);
+    expect(await broken(stopOther, deploymentDuringMove(5))).toContain(
+      "a deployment during a move finds a healthy replica",
+    );
+  });
 });

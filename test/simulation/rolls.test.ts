@@ -1,11 +1,14 @@
 import { expect, it } from "vitest";
+import { outsideGate } from "../helpers/gate.ts";
 import { playRoll, ROLL_INVARIANTS } from "./rolls.ts";
 
 const STORY = { of: "clients", size: 1, scenes: [] };
 
-it("a growing pool breaks no invariant about rolls", async () => {
-  const scenes = [{ at: 120, name: "a batch job needs a node" }];
-  expect((await playRoll({ ...STORY, scenes })).broken).toEqual([]);
+outsideGate(() => {
+  it("a growing pool breaks no invariant about rolls", async () => {
+    const scenes = [{ at: 120, name: "a batch job needs a node" }];
+    expect((await playRoll({ ...STORY, scenes })).broken).toEqual([]);
+  });
 });
 
 it("notices a roll that claims to be done while its group is short", async () => {
@@ -19,21 +22,23 @@ it("notices a roll that claims to be done while its group is short", async () =>
   expect(broken).toEqual([ROLL_INVARIANTS.complete]);
 });
 
-it("notices a fallback that ends although Drover has missed a new node's fault", async () => {
-  const scenes = [{ at: 120, name: "the latest new node's disk fills" }];
-  const { broken } = await playRoll({ ...STORY, scenes }, ({ world }) => {
-    world.nomad.setDiskUsed = () => {};
+outsideGate(() => {
+  it("notices a fallback that ends although Drover has missed a new node's fault", async () => {
+    const scenes = [{ at: 120, name: "the latest new node's disk fills" }];
+    const { broken } = await playRoll({ ...STORY, scenes }, ({ world }) => {
+      world.nomad.setDiskUsed = () => {};
+    });
+    expect(broken).toEqual([ROLL_INVARIANTS.fallback]);
   });
-  expect(broken).toEqual([ROLL_INVARIANTS.fallback]);
-});
 
-it("notices a victim of Auto Scaling if the protection has no effect", async () => {
-  const scenes = [
-    { at: 0, name: "new machines lack Consul" },
-    { at: 120, name: "the owner stops the roll" },
-  ];
-  const { broken } = await playRoll({ ...STORY, of: "servers", scenes }, ({ world }) => {
-    world.aws.autoScaling.protectInstances = () => {};
+  it("notices a victim of Auto Scaling if the protection has no effect", async () => {
+    const scenes = [
+      { at: 0, name: "new machines lack Consul" },
+      { at: 120, name: "the owner stops the roll" },
+    ];
+    const { broken } = await playRoll({ ...STORY, of: "servers", scenes }, ({ world }) => {
+      world.aws.autoScaling.protectInstances = () => {};
+    });
+    expect(broken).toEqual([ROLL_INVARIANTS.victim]);
   });
-  expect(broken).toEqual([ROLL_INVARIANTS.victim]);
 });

@@ -1,4 +1,5 @@
 import { expect, it } from "vitest";
+import { gateRow } from "../helpers/gate.ts";
 import { ROTATION_INVARIANTS, simulateRotation } from "./rotations.ts";
 
 /** Changes each record that Drover stores. */
@@ -38,11 +39,14 @@ const DEFECTS = {
   ],
 };
 
-it.each(Object.entries(DEFECTS))("the simulation notices if %s", async (_, [invariant, tamper]) => {
-  for (let seed = 1; seed <= 60; seed++) {
-    if (!(await simulateRotation(seed, tamper)).broken.includes(ROTATION_INVARIANTS[invariant]))
-      continue;
-    return expect((await simulateRotation(seed)).broken).toEqual([]);
-  }
-  expect.fail("no story breaks the invariant");
-});
+it.each(gateRow(Object.entries(DEFECTS)))(
+  "the simulation notices if %s",
+  async (_, [invariant, tamper]) => {
+    for (let seed = 1; seed <= 60; seed++) {
+      if (!(await simulateRotation(seed, tamper)).broken.includes(ROTATION_INVARIANTS[invariant]))
+        continue;
+      return expect((await simulateRotation(seed)).broken).toEqual([]);
+    }
+    expect.fail("no story breaks the invariant");
+  },
+);

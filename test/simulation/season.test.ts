@@ -1,6 +1,7 @@
 import { expect, it } from "vitest";
 import { parse } from "yaml";
 import { Alarms } from "../helpers/alarms.ts";
+import { outsideGate } from "../helpers/gate.ts";
 import { SHIPPED } from "../helpers/whole-cluster.ts";
 import { FAULTS } from "./season/faults.ts";
 import { falseAlarms, unreportedHarms } from "./season/harm.ts";
@@ -15,17 +16,19 @@ const onFirstDay = (name: string, hour = 15) => ({
   faults: { [name]: { ...FAULTS[name], day: 0, hour } },
 });
 
-it("the only server's host fails, and the cluster is restored from its snapshots", async () => {
-  const { figures, breaches, story } = await playSeason(
-    parse(SHIPPED.init()),
-    onFirstDay("a server's host fails"),
-  );
-  expect(breaches, story.join("\n")).toEqual(new Map());
-  expect(figures).toMatchObject({ days: 1, faults: 1, neededPerson: 0, falseAlarms: 0 });
-  expect(story).toContainEqual(expect.stringContaining("the servers are empty"));
-  expect(story).toContainEqual(
-    expect.stringMatching(/notification: .*later changes are only in EBS snapshot snap-/),
-  );
+outsideGate(() => {
+  it("the only server's host fails, and the cluster is restored from its snapshots", async () => {
+    const { figures, breaches, story } = await playSeason(
+      parse(SHIPPED.init()),
+      onFirstDay("a server's host fails"),
+    );
+    expect(breaches, story.join("\n")).toEqual(new Map());
+    expect(figures).toMatchObject({ days: 1, faults: 1, neededPerson: 0, falseAlarms: 0 });
+    expect(story).toContainEqual(expect.stringContaining("the servers are empty"));
+    expect(story).toContainEqual(
+      expect.stringMatching(/notification: .*later changes are only in EBS snapshot snap-/),
+    );
+  });
 });
 
 it("a season ends when a failed server is never released", async () => {
@@ -39,19 +42,21 @@ it("a season ends when a failed server is never released", async () => {
   ]);
 });
 
-it.each([
-  ["keeps its data", SHIPPED.production(), []],
-  [
-    "loses its data without keep",
-    SHIPPED.production()
-      .replace(", keep: true, backupHours: 1", "")
-      .replace(/ +zone: a\n/, ""),
-    ["no data is lost", "no fault needs a person"],
-  ],
-])("the host of production.yaml's database fails, which %s", async (_, file, broken) => {
-  const options = { ...onFirstDay("the database's host fails", 1), days: 0.25 };
-  const { breaches, story } = await playSeason(parse(file), options);
-  expect([...breaches.keys()].slice(0, 2), story.join("\n")).toEqual(broken);
+outsideGate(() => {
+  it.each([
+    ["keeps its data", SHIPPED.production(), []],
+    [
+      "loses its data without keep",
+      SHIPPED.production()
+        .replace(", keep: true, backupHours: 1", "")
+        .replace(/ +zone: a\n/, ""),
+      ["no data is lost", "no fault needs a person"],
+    ],
+  ])("the host of production.yaml's database fails, which %s", async (_, file, broken) => {
+    const options = { ...onFirstDay("the database's host fails", 1), days: 0.25 };
+    const { breaches, story } = await playSeason(parse(file), options);
+    expect([...breaches.keys()].slice(0, 2), story.join("\n")).toEqual(broken);
+  });
 });
 
 const ALARM = {

@@ -6,6 +6,7 @@ import { expect, it, vi } from "vitest";
 import { REAL } from "../../../cli/servers.ts";
 import { API_PORTS } from "../../../core/contracts/config/cluster.ts";
 import { clusterSecrets } from "../../../core/contracts/stored/first-start.ts";
+import { outsideGate } from "../../helpers/gate.ts";
 import { selfSigned } from "../../helpers/scripted-server.ts";
 import { startDrills } from "./world.ts";
 
@@ -68,12 +69,14 @@ it("server moves its tunnels off the leader before the fault", async () => {
   expect(targets()).toEqual([first, second]);
 });
 
-it("watch opens new tunnels if the fault hits their server", async () => {
-  const { world, drill, targets, when, jobs } = await throughSessionManager();
-  when(
-    () => jobs().some((id) => id.endsWith("-caller")),
-    () => world.clock.in(15, () => world.aws.ec2.terminate(targets()[0])),
-  );
-  expect(await drill("watch", "--timeout", "15m")).toMatchObject({ code: 0, left: [] });
-  expect(targets()).toHaveLength(2);
+outsideGate(() => {
+  it("watch opens new tunnels if the fault hits their server", async () => {
+    const { world, drill, targets, when, jobs } = await throughSessionManager();
+    when(
+      () => jobs().some((id) => id.endsWith("-caller")),
+      () => world.clock.in(15, () => world.aws.ec2.terminate(targets()[0])),
+    );
+    expect(await drill("watch", "--timeout", "15m")).toMatchObject({ code: 0, left: [] });
+    expect(targets()).toHaveLength(2);
+  });
 });

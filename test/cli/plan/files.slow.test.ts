@@ -2,6 +2,7 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, expect, it } from "vitest";
+import { outsideGate } from "../../helpers/gate.ts";
 import { REPOSITORY } from "../../helpers/samples.ts";
 import { drover } from "../in-process.ts";
 import { COLOUR_TERMINAL, pretendTerminal } from "../terminal.ts";
@@ -27,34 +28,36 @@ async function planOf(...texts: [string, string]) {
   return { code, ...JSON.parse(stdout) };
 }
 
-it("plan --from takes an old file whose range has to be aligned, and calls the repair safe", async () => {
-  expect(await planOf(readFileSync(RELEASED, "utf8"), ALIGNED)).toMatchObject({
-    code: 2,
-    verdict: "safe",
-    changes: [{ path: "cluster.network.cidr", from: "10.20.8.0/20", to: "10.20.16.0/20" }],
-    pending: [],
+outsideGate(() => {
+  it("plan --from takes an old file whose range has to be aligned, and calls the repair safe", async () => {
+    expect(await planOf(readFileSync(RELEASED, "utf8"), ALIGNED)).toMatchObject({
+      code: 2,
+      verdict: "safe",
+      changes: [{ path: "cluster.network.cidr", from: "10.20.8.0/20", to: "10.20.16.0/20" }],
+      pending: [],
+    });
   });
-});
 
-it("only in a terminal does the plan say that it is working, and colour its verdicts", async () => {
-  const file = join(folder, "aligned.yaml");
-  writeFileSync(file, ALIGNED);
-  const plan = () => drover(["plan", "--from", RELEASED, file], COLOUR_TERMINAL);
-  expect(JSON.stringify(await plan())).not.toMatch(/Synthesizing|u001b/);
-  pretendTerminal();
-  const { stdout, stderr } = await plan();
-  expect(stderr).toMatch(/^Synthesizing/);
-  for (const label of ["safe", "Verdict: safe"]) expect(stdout).toContain(`\u001b[32m${label}`);
-});
+  it("only in a terminal does the plan say that it is working, and colour its verdicts", async () => {
+    const file = join(folder, "aligned.yaml");
+    writeFileSync(file, ALIGNED);
+    const plan = () => drover(["plan", "--from", RELEASED, file], COLOUR_TERMINAL);
+    expect(JSON.stringify(await plan())).not.toMatch(/Synthesizing|u001b/);
+    pretendTerminal();
+    const { stdout, stderr } = await plan();
+    expect(stderr).toMatch(/^Synthesizing/);
+    for (const label of ["safe", "Verdict: safe"]) expect(stdout).toContain(`\u001b[32m${label}`);
+  });
 
-it("plan --from compares the fields of an old file that can't be synthesized", async () => {
-  const withRole = (job) =>
-    `${ALIGNED}platform: { jobRoles: [{ job: ${job}, policyArns: ["arn:aws:iam::aws:policy/ReadOnlyAccess"] }] }`;
-  const { verdict, changes, cost } = await planOf(withRole("a".repeat(60)), withRole("a"));
-  expect([verdict, cost]).toEqual(["warning", null]);
-  expect(changes.map(({ path }) => path)).toEqual(
-    expect.arrayContaining(["deployment", "platform.jobRoles.default/a"]),
-  );
+  it("plan --from compares the fields of an old file that can't be synthesized", async () => {
+    const withRole = (job) =>
+      `${ALIGNED}platform: { jobRoles: [{ job: ${job}, policyArns: ["arn:aws:iam::aws:policy/ReadOnlyAccess"] }] }`;
+    const { verdict, changes, cost } = await planOf(withRole("a".repeat(60)), withRole("a"));
+    expect([verdict, cost]).toEqual(["warning", null]);
+    expect(changes.map(({ path }) => path)).toEqual(
+      expect.arrayContaining(["deployment", "platform.jobRoles.default/a"]),
+    );
+  });
 });
 
 it("plan --from finds nothing pending in an unchanged file, and lists its warnings", async () => {
@@ -66,18 +69,20 @@ it("plan --from finds nothing pending in an unchanged file, and lists its warnin
   });
 });
 
-it("plan --from says that it can't compare a script which both files read", async () => {
-  writeFileSync(join(folder, "setup.sh"), "#!/bin/sh\ntrue\n");
-  const small = readFileSync(join(REPOSITORY, "examples/small.yaml"), "utf8");
-  const file = small.replace("  servers:\n", "$&    setup: { scriptFile: setup.sh }\n");
-  expect(await planOf(file, file)).toMatchObject({
-    code: 0,
-    warnings: expect.arrayContaining([expect.stringContaining("reads today's setup.sh")]),
+outsideGate(() => {
+  it("plan --from says that it can't compare a script which both files read", async () => {
+    writeFileSync(join(folder, "setup.sh"), "#!/bin/sh\ntrue\n");
+    const small = readFileSync(join(REPOSITORY, "examples/small.yaml"), "utf8");
+    const file = small.replace("  servers:\n", "$&    setup: { scriptFile: setup.sh }\n");
+    expect(await planOf(file, file)).toMatchObject({
+      code: 0,
+      warnings: expect.arrayContaining([expect.stringContaining("reads today's setup.sh")]),
+    });
   });
-});
 
-it("the throwaway cluster gets no advice to lock its snapshots, and has no role to fill in", async () => {
-  const drill = readFileSync(join(REPOSITORY, "examples/drill.yaml"), "utf8");
-  const { warnings } = await planOf(drill, drill);
-  expect(warnings.join()).not.toMatch(/objectLock|placeholder/);
+  it("the throwaway cluster gets no advice to lock its snapshots, and has no role to fill in", async () => {
+    const drill = readFileSync(join(REPOSITORY, "examples/drill.yaml"), "utf8");
+    const { warnings } = await planOf(drill, drill);
+    expect(warnings.join()).not.toMatch(/objectLock|placeholder/);
+  });
 });

@@ -5,6 +5,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { expect, it, onTestFinished } from "vitest";
+import { outsideGate } from "../../helpers/gate.ts";
 
 const pathOf = (file: string) => fileURLToPath(new URL(`../../../${file}`, import.meta.url));
 const DRILL = readFileSync(pathOf("examples/drill.yaml"), "utf8");
@@ -47,12 +48,14 @@ it("an edit of the script's file is a warning", () => {
   expect(JSON.stringify(changes)).toMatch(/servers\.setup/);
 }, 600_000);
 
-it("an edit of a CA's file is a warning", () => {
-  const attach = readFileSync(pathOf("examples/attach.yaml"), "utf8");
-  const file = attach.replace("nomad:\n", "$&  tls: { caFile: ca.pem }\n");
-  const pem = (body) => `-----BEGIN CERTIFICATE-----\n${body}\n-----END CERTIFICATE-----\n`;
-  const main = { "drover.yaml": file, "ca.pem": pem("MIIB") };
-  const { changes, warnings } = planOfBranch(main, { "ca.pem": pem("MIIC") });
-  expect(changes).toMatchObject([{ path: "nomad.tls.ca", verdict: "warning" }]);
-  expect(warnings.join()).not.toContain("ca.pem");
-}, 600_000);
+outsideGate(() => {
+  it("an edit of a CA's file is a warning", () => {
+    const attach = readFileSync(pathOf("examples/attach.yaml"), "utf8");
+    const file = attach.replace("nomad:\n", "$&  tls: { caFile: ca.pem }\n");
+    const pem = (body) => `-----BEGIN CERTIFICATE-----\n${body}\n-----END CERTIFICATE-----\n`;
+    const main = { "drover.yaml": file, "ca.pem": pem("MIIB") };
+    const { changes, warnings } = planOfBranch(main, { "ca.pem": pem("MIIC") });
+    expect(changes).toMatchObject([{ path: "nomad.tls.ca", verdict: "warning" }]);
+    expect(warnings.join()).not.toContain("ca.pem");
+  }, 600_000);
+});
