@@ -1,15 +1,18 @@
-import { globSync } from "node:fs";
 import { availableParallelism } from "node:os";
 import { defineConfig } from "vitest/config";
 import { IS_GATE } from "./test/helpers/gate.ts";
+import { existing } from "./test/helpers/globs.ts";
 import { HANG_LIMITS } from "./test/helpers/wait.ts";
 
 /** `npm run test:full` runs these, and `npm test` all others. */
 const SLOW = existing(["test/**/*.slow.test.ts", "test/{scenarios,simulation}/*.test.ts"]);
 
 /** They replace modules, which takes Vite's module runner: each file in a process of its own. */
-const IN_A_PROCESS = existing(["test/cli/deploy.test.ts", "test/infra/automation-stack.test.ts"]);
-const SLOW_IN_A_PROCESS = existing(["test/infra/synthesis.slow.test.ts"]);
+const IN_A_PROCESS = existing(["test/infra/automation-stack.test.ts"]);
+const SLOW_IN_A_PROCESS = existing([
+  "test/cli/deploy.slow.test.ts",
+  "test/infra/synthesis.slow.test.ts",
+]);
 
 /** Drover replaces clients in them. `test:full` runs them a second time with groups that launch first, as Drover's own pools do. */
 const BOTH_WAYS = existing([
@@ -85,10 +88,3 @@ export default defineConfig({
     ].map((test) => ({ extends: true, test })),
   },
 });
-
-/** Throws for a glob that matches no file. Vitest ignores it, so a renamed file would silently drop out of its list. */
-export function existing(globs: string[]): string[] {
-  const stale = globs.filter((glob) => globSync(glob, { cwd: import.meta.dirname }).length === 0);
-  if (stale.length > 0) throw new Error(`vitest.config.ts: no file matches ${stale.join(", ")}`);
-  return globs;
-}

@@ -3,7 +3,7 @@ import { STORIES } from "../../local/demo/stories.ts";
 import { gateRow } from "../helpers/gate.ts";
 import { fastDemo } from "./fast-demo.ts";
 
-// demo.test.ts plays these two, and reads their timelines.
+// demo.slow.test.ts plays these two, and reads their timelines.
 const { join: _join, rotate: _rotate, ...others } = STORIES;
 
 it.each(gateRow(Object.keys(others)))("the demo's story %s goes as it expects", async (story) => {

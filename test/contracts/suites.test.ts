@@ -3,7 +3,7 @@ import { spawnSync } from "node:child_process";
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, it } from "vitest";
-import { existing } from "../../vitest.config.ts";
+import { existing } from "../helpers/globs.ts";
 import { REPOSITORY } from "../helpers/samples.ts";
 
 const read = (path) => readFileSync(join(REPOSITORY, path), "utf8");

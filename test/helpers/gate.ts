@@ -6,7 +6,11 @@ export function outsideGate(define: () => unknown): void {
   if (!IS_GATE) define();
 }
 
-/** Of a table of long stories: in the gate only the row that guards the file's promise, and in every other run all rows. */
-export function gateRow<Row>(rows: readonly Row[], row: Row = rows[0]): readonly Row[] {
-  return IS_GATE ? [row] : rows;
+/**
+ * Of a table of long stories: one row in the gate, and all rows in every other run.
+ * @param row the one that guards the promise, if that is not the first.
+ */
+export function gateRow<Row>(rows: readonly Row[], row?: Row): readonly Row[] {
+  if (!IS_GATE) return rows;
+  return row === undefined ? rows.slice(0, 1) : [row];
 }

@@ -32,7 +32,7 @@ const NOTIFICATIONS_STOP = warning("The old destination gets no more notificatio
  * the section's addition or removal. The fields of a new entry are compared with defaults.ts.
  *
  * A new field needs a line in the table of its section, usually with a rule from kinds.ts. Until then, a change of the field
- * is a warning, and test/cli/plan/rules.test.ts fails.
+ * is a warning, and test/cli/plan/rules.slow.test.ts fails.
  */
 export const RULES: Rules = {
   name: ({ from }) => anotherDeployment([String(from)]),
