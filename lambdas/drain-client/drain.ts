@@ -21,6 +21,7 @@ import {
 } from "../../core/nodes/node.ts";
 import type { Pass, StepResult } from "../../core/nodes/pass.ts";
 import { readmit } from "./admit.ts";
+import { deferForRuns, firstStopAt, isDeferralOver, stopRunsBefore } from "./batch-runs.ts";
 import {
   advance,
   type DrainPass,
@@ -40,10 +41,23 @@ export const drain: DrainStep = {
     const { node } = pass;
     if (!node || pass.instanceGone || node.status === "down") return next;
     const result = await ensureDrain(pass, node);
-    if (result.kind === "next") await orUnread(pass, drainOthers(pass, node));
-    return result;
+    if (result.kind !== "next") return result;
+    await orUnread(pass, drainOthers(pass, node));
+    const forceAt = ownDeadline(pass);
+    if (forceAt) await stopRunsBefore(pass, node, forceAt);
+    return next;
   },
 };
+
+/** When Drover's drain of the node, or else of the instance's other clients, stops the remaining allocations. */
+function ownDeadline(pass: DrainPass): Date | undefined {
+  const { node, record, policy } = pass;
+  const { drain, otherNodes = [] } = record.progress;
+  if (drain?.by !== "drover" || drain.noDeadline || !isIn(pass, "draining")) return undefined;
+  if (node?.drain) return node.drain.forceAt ?? undefined;
+  if (otherNodes.length === 0 || node?.eligible) return undefined;
+  return drainEndsAt(record.deadlineAt, drain.startedAt, policy, []);
+}
 
 async function ensureDrain(pass: DrainPass, node: NomadNode): Promise<StepResult> {
   const { drain, movingSince } = pass.record.progress;
@@ -82,6 +96,8 @@ async function adoptRunningDrain(
   if (known?.by !== by) recordFoundDrain(pass, node, by, startedAt, known?.forceAt);
   if (by === "operator") return stopInTime(pass, node);
   if (!forceAt || isVoluntary) return next;
+  if (await isDeferralOver(pass, node))
+    return forceDrain(pass, node, "the batch runs are stopping: ended the drain");
   const { deadlineAt } = pass.record;
   const isLate = known
     ? secondsBetween(deadlineAt, known.forDeadlineAt) > EARLIER_BY_SECONDS
@@ -132,7 +148,8 @@ async function handleEndedDrain(pass: DrainPass, node: NomadNode): Promise<StepR
 async function stopInTime(pass: DrainPass, node: NomadNode): Promise<StepResult> {
   if (pass.plan.class !== "forced") return next;
   const endsAt = await forcedEnd(pass, node, pass.record.createdAt);
-  if (pass.now < endsAt) return next;
+  const endsSooner = node.drain?.forceAt && node.drain.forceAt <= endsAt;
+  if (pass.now < (endsSooner ? endsAt : firstStopAt(pass, endsAt))) return next;
   return startDrain(
     pass,
     node,
@@ -168,7 +185,8 @@ async function startDrain(
   // Nomad gets no deadline for a voluntary drain, so that nothing is forced even if Drover fails.
   const noDeadline = pass.plan.class === "voluntary" && !forceAt;
   const forDeadlineAt = drainDeadlineFor(pass, allocations);
-  const endsAt = forceAt ?? drainEndsAt(forDeadlineAt, pass.now, policy, allocations);
+  const dueAt = forceAt ?? drainEndsAt(forDeadlineAt, pass.now, policy, allocations);
+  const endsAt = noDeadline ? dueAt : await deferForRuns(pass, node, dueAt);
   const request = requestOf(pass, noDeadline ? undefined : endsAt);
   const until = request.deadlineNanoseconds < 0 ? "at once" : `until ${formatTime(endsAt)}`;
   const done = await pass.act(`${text}, ${noDeadline ? "without force" : until}`, () =>

@@ -19,6 +19,7 @@ import {
   PERSIST_BEFORE_ACTING,
   type StepResult,
 } from "../../core/nodes/pass.ts";
+import { checkStoppedRuns } from "./batch-runs.ts";
 import { forceDrain } from "./drain.ts";
 import { isHung, skipHung } from "./empty.ts";
 import { recordLostData } from "./lost-data.ts";
@@ -80,14 +81,16 @@ export const awaitReplacements: DrainStep = {
     await noteLostData(pass, node, allocations);
     const open = await checkReplacements(pass, node, allocations);
     if (!Array.isArray(open)) return open;
+    const wait = await checkStoppedRuns(pass, allocations);
+    if (wait) return wait;
     // No disk can arrive from a down node.
     if (open.length > 0 && !isDownOrDisconnected(node)) {
       if (!pass.pastDeadline) return waitForReplacements(pass, open);
-      noteStopped(pass, allocations);
+      noteUnreachable(pass, allocations);
       return giveUpOn(pass, open, `timed out waiting for ${namesOf(open.map(({ from }) => from))}`);
     }
     noteUnfinished(pass, open);
-    noteStopped(pass, allocations);
+    noteUnreachable(pass, allocations);
     advance(pass, { arrivedAt: pass.now });
     return next;
   },
@@ -208,10 +211,12 @@ async function checkDisks(pass: DrainPass, terms: DiskTerms): Promise<StepResult
   );
   if (restarting.length > 0 && !pass.pastDeadline && isIn(pass, "empty"))
     return waitForReplacements(pass, restarting);
+  const wait = await checkStoppedRuns(pass, allocations);
+  if (wait) return wait;
   await noteFailedSurges(pass, allocations);
   const kept = await terms.noteKeptData(pass);
   noteUnfinished(pass, open);
-  noteStopped(pass, allocations);
+  noteUnreachable(pass, allocations);
   if (!isIn(pass, "empty")) return next;
   const left = allocations.filter((each) => isDataLeft(pass, each));
   const atStake = terms.dataAtStake({ left, kept, isReachable });
@@ -417,12 +422,10 @@ function noteUnfinished(pass: Pass, replacements: readonly Replacement[]): void 
   }
 }
 
-function noteStopped(pass: Pass, allocations: readonly Allocation[]): void {
+function noteUnreachable(pass: Pass, allocations: readonly Allocation[]): void {
   for (const each of allocations) {
-    const { clientStatus, jobType } = each;
+    const { clientStatus } = each;
     if (clientStatus === "lost" || clientStatus === "unknown") noteHarm(pass, "agent-silent", each);
-    else if (hasMoved(pass, each) && jobType.endsWith("batch"))
-      noteHarm(pass, "batch-stopped", each);
   }
 }
 

@@ -21,6 +21,7 @@ import {
 import type { Outcome } from "../../core/nodes/record.ts";
 import { releaseSlot } from "../../core/nodes/slots.ts";
 import { admit } from "./admit.ts";
+import { wakeForBatchRuns } from "./batch-runs.ts";
 import {
   cordon,
   cordonInBulk,
@@ -92,7 +93,7 @@ export const drainClient: Flow<DrainPass> = {
     for (const step of stepsFor(pass)) if (appliesTo(pass, step)) yield bind(step, pass);
   },
   // Needed even when Nomad does not answer: otherwise the hook would time out.
-  whileWaiting: [capDeadlineAtHookTimeout, heartbeatHooks, snapshotInTime],
+  whileWaiting: [capDeadlineAtHookTimeout, heartbeatHooks, snapshotInTime, wakeForBatchRuns],
   atEnd: [releaseSlot, logRestarts],
 };
 

@@ -237,7 +237,8 @@ export class Drainer {
 
   #mark(allocations: readonly ModelAllocation[]): void {
     for (const allocation of allocations) {
-      const migrateDisablePlacement = allocation.job.type === "batch";
+      const migrateDisablePlacement =
+        allocation.job.type === "batch" && this.#state.batchRules === "1.11";
       this.#state.update(allocation, { migrate: true, migrateDisablePlacement });
       this.#scheduler.evaluate(jobKey(allocation.job));
     }

@@ -271,7 +271,7 @@ export class Scheduler {
     const kept = alike.filter((each) =>
       hasFailed(each)
         ? awaitsReschedule(each, job, now)
-        : holdsPlace(each) && !this.#isReplaceable(each),
+        : (holdsPlace(each) || this.#countsAsDone(each)) && !this.#isReplaceable(each),
     );
     const taken = new Set(kept.map(({ number }) => number));
     const free = [...Array(count).keys()].filter((number) => !taken.has(number));
@@ -282,6 +282,12 @@ export class Scheduler {
       );
       return { job, number, canary, previous: previous ?? null };
     });
+  }
+
+  /** Nomad 1.7 takes a stopped batch run for a successful one as soon as its task has ended. */
+  #countsAsDone({ job, migrate, clientStatus, nextId }: ModelAllocation): boolean {
+    const isStoppedRun = job.type === "batch" && migrate && clientStatus === "complete";
+    return this.#state.batchRules === "1.7" && isStoppedRun && !nextId;
   }
 
   #block(job: ModelJob, queued: number): readonly Misfit[] {
@@ -402,7 +408,7 @@ function failedNodesOf(previous: ModelAllocation | null): string[] {
 /** Its place needs nobody else: it runs, or was a batch task that is over. */
 function holdsPlace(allocation: ModelAllocation): boolean {
   if (!terminal(allocation)) return true;
-  if (allocation.migrateDisablePlacement) return true;
+  if (allocation.migrateDisablePlacement) return allocation.clientStatus !== "lost";
   const { type } = allocation.job;
   const mayEnd = type === "batch" || type === "sysbatch";
   const ended = allocation.clientStatus === "complete" || allocation.clientStatus === "failed";

@@ -25,6 +25,8 @@ export class State extends TimeAndChance {
   readonly volumes = new Map<string, ModelVolume>();
   /** The longest that a lost allocation keeps its claim: `csi_volume_claim_gc_threshold` plus the interval. */
   claimGcSeconds = 600;
+  /** The release of Nomad whose rules for stopped batch runs apply. */
+  batchRules: "1.7" | "1.11" = "1.11";
   trackedVersions: number = TRACKED_JOB_VERSIONS.default;
   /** By job, the newest first. */
   readonly scalingEvents = new Map<string, readonly ScalingEvent[]>();

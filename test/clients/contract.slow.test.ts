@@ -1,6 +1,7 @@
 import { startModelConsul } from "../contract-suites/consul/cluster.ts";
 import { consulContract } from "../contract-suites/consul/index.ts";
 import { startOwnConsul } from "../contract-suites/consul/real-consul.ts";
+import { batchRunsContract } from "../contract-suites/nomad/batch-runs.ts";
 import {
   startModelCluster,
   startOwnCluster,
@@ -17,6 +18,8 @@ const { NOMAD_BIN, TEST_NOMAD_ADDR, TEST_NOMAD_TOKEN } = process.env;
 
 nomadContract("the model's HTTP face", startModelCluster);
 identityContract("the model's HTTP face", startModelCluster);
+for (const release of ["1.7", "1.11"] as const)
+  batchRunsContract("the model's HTTP face", release, () => startModelCluster(release));
 
 if (NOMAD_BIN) {
   nomadContract(`a real Nomad (${NOMAD_BIN})`, () => startOwnCluster(NOMAD_BIN));

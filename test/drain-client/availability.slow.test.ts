@@ -6,7 +6,7 @@ import { Services } from "../helpers/services.ts";
 
 const HALF_A_NODE = 30_000;
 const PAIR = { id: "shop", count: 2, check: true };
-const LONG_BATCH = { id: "report", type: "batch", runsSeconds: 2_000 };
+const LONG_BATCH = { id: "report", type: "batch", runsSeconds: 2_000, reschedule: { attempts: 0 } };
 const DISK = { migrate: true, sticky: true, copySeconds: 120 };
 
 describe("a voluntary drain does not begin", () => {

@@ -7,6 +7,7 @@ import { deadlineNanoseconds, drainEndsAt } from "../../lambdas/drain-client/dra
 import type { JobInput } from "../../local/nomad/state.ts";
 import { PROPERTY } from "../helpers/crash.ts";
 import {
+  expectBatchRerun,
   expectBatchStopped,
   expectDrained,
   expectLetGoAtDeadline,
@@ -54,7 +55,7 @@ it.each([
     { id: "report", ...quick, runsSeconds: 600 },
   );
   scenario.scaleIn();
-  await expectBatchStopped(scenario);
+  await expectBatchRerun(scenario);
   const history = (await scenario.history()).join("\n");
   if (told) expect(history).toContain(told);
   else expect(history).not.toContain("may be killed");
@@ -78,7 +79,7 @@ it("an event that comes after its deadline still leaves tasks their kill timeout
   aws.eventBridge.delivery = () => [16 * 60];
   scenario.scaleIn();
 
-  expect(await scenario.finished()).toBe("cut-short");
+  expect(await scenario.finished()).toBe("drained");
   expect(killed).toEqual([]);
   expectQueuesEmpty(scenario);
 });
@@ -113,7 +114,13 @@ it("a drain that has to begin anew after its deadline still leaves tasks their k
 });
 
 const slowAgent = { id: "agent", type: "system", killTimeoutSeconds: 300, stopTakesSeconds: 120 };
-const slowBatch = { id: "report", type: "batch", killTimeoutSeconds: 100, stopTakesSeconds: 80 };
+const slowBatch = {
+  id: "report",
+  type: "batch",
+  killTimeoutSeconds: 100,
+  stopTakesSeconds: 80,
+  reschedule: { attempts: 0 },
+};
 
 it.each([
   ["a system job that stops slowly", 900, 100, [slowAgent]],

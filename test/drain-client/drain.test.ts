@@ -3,6 +3,7 @@ import { formatTime } from "../../core/contracts/util/time.ts";
 import type { ClientGroup } from "../../local/cluster.ts";
 import type { JobInput } from "../../local/nomad/state.ts";
 import {
+  expectBatchRerun,
   expectBatchStopped,
   expectDrained,
   expectQueuesEmpty,
@@ -110,10 +111,10 @@ it("never takes the node of another instance", async () => {
 const LONG = { id: "report", type: "batch", count: 3, runsSeconds: 7_200 } as const;
 
 /** A node that is busy for hours, and the operator's `nomad node drain -enable` on it. */
-async function drainedByOperator(deadlineSeconds: number): Promise<Scenario> {
+async function drainedByOperator(deadlineSeconds: number, job: JobInput = LONG): Promise<Scenario> {
   const scenario = await Scenario.atWork(
     { drain: { timeoutSeconds: 300, killMarginSeconds: 60 } },
-    LONG,
+    job,
   );
   operatorDrains(scenario, deadlineSeconds);
   await scenario.clock.advance(10);
@@ -134,8 +135,8 @@ function operatorDrains(
 }
 
 describe("a drain an operator has begun", () => {
-  it("with an earlier deadline is waited for", async () => {
-    const scenario = await drainedByOperator(120);
+  it.each([120, 245])("with an earlier deadline (%i s) is waited for", async (seconds) => {
+    const scenario = await drainedByOperator(seconds);
     const [end] = scenario.drainEnds();
     scenario.scaleIn();
     await expectBatchStopped(scenario);
@@ -150,7 +151,7 @@ describe("a drain an operator has begun", () => {
     ["with a later deadline", 7_200],
     ["without a deadline", 0],
   ])("%s is kept as long as the tasks can still stop by themselves", async (_how, seconds) => {
-    const scenario = await drainedByOperator(seconds);
+    const scenario = await drainedByOperator(seconds, { ...LONG, reschedule: { attempts: 0 } });
     const before = scenario.node()?.drain;
     scenario.scaleIn();
     const leftAt = scenario.clock.now();
@@ -191,7 +192,7 @@ it.each([7_200, 0])(
     const scenario = await Scenario.atWork({ drain: { timeoutSeconds: 200 } }, slow);
     await scenario.scaleInAndBegin();
     operatorDrains(scenario, seconds, scenario.first, {});
-    expect(await scenario.finished()).toBe("cut-short");
+    expect(await scenario.finished()).toBe("drained");
     expect(scenario.cluster.killed).toEqual([]);
   },
 );
@@ -214,7 +215,9 @@ describe("an operator takes the node back", () => {
       expect(scenario.node()).toMatchObject({ eligible, drain: null });
       expect(scenario.running()).toHaveLength(1);
       await expectToldEnd(scenario, "an operator has cancelled the drain");
-      await expectBatchStopped(scenario);
+      await expectBatchRerun(scenario);
+      // The event of the instance's end can overtake the last tick.
+      await scenario.clock.advance(10);
       expectQueuesEmpty(scenario);
     },
   );
@@ -238,7 +241,7 @@ it("stops tasks in time that came after the drain, since an operator made the no
   await scenario.clock.advance(200);
   expect(scenario.running().map(({ job }) => job.id)).toContain(LONG.id);
   await expectToldEnd(scenario, "an operator has made the node eligible again");
-  await expectBatchStopped(scenario);
+  await expectBatchRerun(scenario);
 });
 
 /** The history says when the instance ends, whatever the operator has decided. */

@@ -3,7 +3,7 @@ import { METRICS } from "../../core/contracts/names.ts";
 import { TIMINGS } from "../../core/contracts/util/time.ts";
 import { validationError } from "../../local/aws/context.ts";
 import {
-  expectBatchStopped,
+  expectBatchRerun,
   expectDrained,
   expectQueuesEmpty,
   secondsBetween,
@@ -165,7 +165,7 @@ it("keeps a hook of 30 s alive until its deadline, which is before the hook's ca
   );
   scenario.scaleIn();
   const leftAt = scenario.clock.now();
-  await expectBatchStopped(scenario);
+  await expectBatchRerun(scenario);
   // The cap is 100 times 30 s; the drain ends earlier by the margin for kill timeouts.
   expect(secondsBetween(leftAt, scenario.letGoAt())).toBeLessThan(3_000);
   expect(secondsBetween(leftAt, scenario.letGoAt())).toBeGreaterThan(2_900);

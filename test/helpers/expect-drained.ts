@@ -17,6 +17,20 @@ export async function expectDrained(
   expectEndedInOrder(scenario, instanceId, hooks);
 }
 
+/** The same, and each batch run that had to be stopped has started once more, on another node. */
+export async function expectBatchRerun(scenario: Scenario): Promise<void> {
+  await expectDrained(scenario);
+  const { state } = scenario.cluster.nomad;
+  const stopped = [...state.allocations.values()].filter(
+    ({ job, migrate }) => job.type === "batch" && migrate,
+  );
+  expect(stopped).not.toEqual([]);
+  for (const run of stopped) {
+    const others = state.ofGroup(run.job).filter((it) => it !== run && it.number === run.number);
+    expect(others).toMatchObject([{ desiredStatus: "run", starts: 1 }]);
+  }
+}
+
 /** The same, except that a batch job had to be stopped, which the outcome says. */
 export async function expectBatchStopped(scenario: Scenario): Promise<void> {
   expect(await scenario.finished()).toBe("cut-short");

@@ -58,6 +58,24 @@ describe("a disconnected client", () => {
 });
 
 describe("the model's drains", () => {
+  test.each([
+    ["after the deadline", 5],
+    ["before the deadline", 900],
+  ])("let a batch run start again if its node goes down %s", async (_, seconds) => {
+    const {
+      clock,
+      model,
+      nodes: [node],
+    } = setup(1);
+    model.registerJob({ id: "build", type: "batch", runsSeconds: 3_600 });
+    await clock.advance(10);
+    const spare = model.addNode();
+    model.stopAgent(node.id);
+    model.writes.drain(node, { ...minute, deadlineNanoseconds: seconds * 1e9 }, by);
+    await clock.advance(90);
+    expect(model.runningOn(spare.id)).toHaveLength(1);
+  });
+
   test("deadlines within 5 s of each other are kept together, at the last of them", async () => {
     const { clock, model, nodes } = setup(2);
     model.registerJob({ id: "agent", type: "sysbatch", stopTakesSeconds: 1 });

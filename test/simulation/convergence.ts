@@ -193,6 +193,7 @@ export const CONVERGENCE_INVARIANTS: Readonly<Record<string, Invariant>> = {
     INVARIANTS,
     "chosen work takes no service down",
     "chosen work ends no batch job",
+    "a batch run that may be rescheduled completes, or its owner is told",
     "chosen work leaves no data behind",
     "no local data ends without a snapshot",
     "in the end nothing is left of instances that are gone",

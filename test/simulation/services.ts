@@ -14,6 +14,10 @@ export const SERVICE_INVARIANTS: Readonly<Record<string, Invariant>> = {
   "chosen work stops nothing that fits nowhere": { watch: leftUnplaced },
   "chosen work moves no good replica during its job's deployment": { watch: movedDuringDeployment },
   "chosen work ends no batch job": { watch: batchEnded },
+  "a batch run that may be rescheduled completes, or its owner is told": {
+    watch: watchStoppedRuns,
+    atEnd: lostRuns,
+  },
   "chosen work leaves no data behind": { watch: dataLeft },
   "no local data ends without a snapshot": { watch: endsWithoutSnapshot },
   "no disk is lost while there is time to copy it": { watch: diskLost },
@@ -258,6 +262,42 @@ function drainedInPause(world: World, broken: Broken): void {
   });
 }
 
+/** The batch runs that Drover's drains have stopped and no outcome has told of, with their instances. */
+const untoldRuns = new WeakMap<World, Map<ModelAllocation, string>>();
+
+function watchStoppedRuns(world: World): void {
+  const untold = new Map<ModelAllocation, string>();
+  untoldRuns.set(world, untold);
+  onEviction(world, (run, id) => {
+    const { type, reschedule, disconnect } = run.job;
+    if (type === "batch" && reschedule.attempts > 0 && disconnect?.replace !== false)
+      untold.set(run, id);
+  });
+  world.cluster.aws.eventBridge.onEvent((event) => {
+    const { nodeId, why = "" } = event.detail as Record<string, string>;
+    const jobs = /a batch job was stopped[^:]*: ([^;]*)/.exec(why)?.[1]?.split(/,? /) ?? [];
+    for (const [run, id] of untold)
+      if (id === nodeId && jobs.includes(run.job.id)) untold.delete(run);
+  });
+}
+
+/** Some of the stories' runs never end, so a replacement counts. If a drain stops that one too, it is judged in turn. */
+function lostRuns(world: World): string[] {
+  return [...(untoldRuns.get(world) ?? [])].flatMap(([run, id]) => {
+    const isWanted = world.cluster.nomad.state.jobs.get(jobKey(run.job))?.stopped === false;
+    const isLost = isWanted && run.desiredStatus === "stop" && !runsAgain(world, run);
+    return isLost ? `${run.job.id} was stopped on ${id}, and does not run again` : [];
+  });
+}
+
+/** Whether Nomad has placed or queued a replacement for a stopped batch run. */
+function runsAgain({ cluster: { nomad } }: World, run: ModelAllocation): boolean {
+  const isReplacement = ({ number, createdAt }: ModelAllocation): boolean =>
+    number === run.number && createdAt > run.createdAt;
+  const isQueued = !run.migrateDisablePlacement && nomad.backlogOf(run.job) !== undefined;
+  return isQueued || nomad.state.ofGroup(run.job).some(isReplacement);
+}
+
 function harmUntold(world: World, broken: Broken): void {
   const { nomad, aws } = world.cluster;
   const evicted = new Map<string, ModelAllocation[]>();
@@ -278,7 +318,7 @@ function harmUntold(world: World, broken: Broken): void {
       const isWanted = each.number < (world.counts.get(each.job.id) ?? each.job.count);
       const hasLostData =
         hasLocalData(world, each.job) || (left.includes(each) && isWanted && !world.runs(nodeId));
-      const isHarmed = each.job.type === "batch" || hasLostData;
+      const isHarmed = (each.job.type === "batch" && !runsAgain(world, each)) || hasLostData;
       if (isHarmed && !why.includes(each.job.id))
         broken(`${nodeId} is drained, without a word of ${each.job.id}: ${why}`);
     }

@@ -135,7 +135,17 @@ const SABOTAGE: Readonly<Record<keyof typeof INVARIANTS, Happening>> = {
     world.later(60, () => drain(world, id));
     world.later(120, () => world.turn("act"));
   }),
-  "an outcome names the jobs that were harmed": withJob({ type: "batch" }, replaceBlindly),
+  "an outcome names the jobs that were harmed": withJob(
+    { type: "batch", reschedule: { attempts: 0 } },
+    replaceBlindly,
+  ),
+  "a batch run that may be rescheduled completes, or its owner is told": withJob(
+    { type: "batch" },
+    (world, id) => {
+      answering("nomad.stopAllocation", "done")(world);
+      replaceBlindly(world, id);
+    },
+  ),
   "an outcome names exactly the restarts that happened": withJob(
     { meta: { drover_single_replica: "restart" } },
     (world, id) => {

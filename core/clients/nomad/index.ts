@@ -265,7 +265,7 @@ export const NOMAD: Api = {
     const rotationNeeds = ROTATION_RULES.find(([start]) => call.path.startsWith(start))?.[1];
     if (rotationNeeds) return rotationFixForDenied(rotationNeeds, hasToken);
     if (call.path.endsWith("/stop"))
-      return "For disruption.rebalance, the Nomad token needs alloc-lifecycle in the job's namespace";
+      return "To stop a single allocation, the Nomad token needs alloc-lifecycle in the job's namespace";
     const write = SCALE.test(call.path) ? "scale-job in the job's namespace" : SMOKE_POLICY;
     const needs = isJobWrite(call) ? `${POLICY}, and ${write}` : POLICY;
     return hasToken

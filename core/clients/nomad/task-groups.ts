@@ -173,6 +173,7 @@ export const Group = OutlineBody.extend({
   Update: z.object({ Canary: Amount, AutoRevert: Flag }).nullish(),
   ReschedulePolicy: z.object({ Attempts: Amount, Unlimited: Flag }).nullish(),
   Disconnect: z.object({ Replace: z.boolean().nullish() }).nullish(),
+  PreventRescheduleOnLost: z.boolean().nullish(),
   MaxClientDisconnect: z.number().nullish(),
   StopAfterClientDisconnect: z.number().nullish(),
   Scaling: z.object({ Max: z.number(), Enabled: Flag, Policy: entriesOf(z.unknown()) }).nullish(),
@@ -252,7 +253,9 @@ export function groupOf(
     ...(Boolean(
       group.Disconnect || group.MaxClientDisconnect || group.StopAfterClientDisconnect,
     ) && { hasDisconnect: true }),
-    ...(group.Disconnect?.Replace === false && { isNeverReplaced: true }),
+    ...((group.Disconnect?.Replace === false || group.PreventRescheduleOnLost) && {
+      isNeverReplaced: true,
+    }),
     ...(group.ReschedulePolicy?.Unlimited === false && {
       rescheduleAttempts: group.ReschedulePolicy.Attempts,
     }),

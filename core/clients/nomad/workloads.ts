@@ -1,5 +1,12 @@
 import * as z from "zod";
-import type { Job, JobRef, Replica, Scaling, Workloads } from "../../cluster/ports/workloads.ts";
+import type {
+  Job,
+  JobRef,
+  Replica,
+  Scaling,
+  StoppedRun,
+  Workloads,
+} from "../../cluster/ports/workloads.ts";
 import { awaitsVerdict } from "../../cluster/replicas.ts";
 import { jobKey } from "../../cluster/services.ts";
 import { NodeId, NomadNodeId } from "../../contracts/ids.ts";
@@ -26,7 +33,7 @@ const LISTED_JOBS = { min: 3, max: 100 };
 
 /** Reads and scales jobs. */
 export function createWorkloads(http: ApiHttp, now?: () => number): Workloads {
-  const { jobs: readJobs, hosts } = createClusterReader(http, createClusterCache(now));
+  const { jobs: readJobs, hosts, queued } = createClusterReader(http, createClusterCache(now));
 
   async function read<T>(
     { jobId, namespace }: JobRef,
@@ -78,7 +85,24 @@ export function createWorkloads(http: ApiHttp, now?: () => number): Workloads {
     return refs.map(await readJobs(refs)).map((job) => (typeof job === "object" ? job : undefined));
   }
 
+  /** The queue is read first, so that a replacement that is placed meanwhile is not missed. */
+  async function readReruns(
+    ofJob: readonly StoppedRun[],
+  ): Promise<[string, "placed" | "queued"][]> {
+    const job = ofJob[0] as StoppedRun;
+    const queue = await queued(job);
+    const stubs = (await read(job, "/allocations", Stubs)) ?? [];
+    return ofJob.flatMap(({ id, group }): [string, "placed" | "queued"][] => {
+      if (isReplaced(id, stubs)) return [[id, "placed"]];
+      return queue.get(group) ? [[id, "queued"]] : [];
+    });
+  }
+
   return {
+    async reruns(runs) {
+      const byJob = [...Map.groupBy(runs, jobKey).values()];
+      return new Map((await Promise.all(byJob.map(readReruns))).flat());
+    },
     job: inBatches(Number.POSITIVE_INFINITY, readRunningJobs, process.nextTick),
     copies: inBatches(LISTED_JOBS.max, readReplicas, process.nextTick),
     replicasNamed: async (namespace, names) =>
@@ -154,6 +178,15 @@ const Stubs = listOf(
 );
 
 type Stub = z.infer<typeof Stubs>[number];
+
+/** A replacement that was placed late is not linked to the old allocation, but has the same name. */
+function isReplaced(id: string, stubs: readonly Stub[]): boolean {
+  const old = stubs.find(({ ID }) => ID === id);
+  return stubs.some(
+    ({ Name, CreateTime, DesiredStatus }) =>
+      Name === old?.Name && CreateTime > old.CreateTime && DesiredStatus === "run",
+  );
+}
 
 const EndedWithoutVerdict = Stubs.transform((all) =>
   all

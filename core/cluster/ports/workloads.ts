@@ -88,7 +88,7 @@ export interface TaskGroup extends JobRef, TaskGroupOutline {
   readonly isAutoscaled?: true;
   /** Its `disconnect` block, or a setting from before Nomad 1.8, says when a lost allocation is replaced. */
   readonly hasDisconnect?: true;
-  /** The `disconnect` block has `replace = false`. */
+  /** The `disconnect` block has `replace = false`, or the task group has the older `prevent_reschedule_on_lost`. */
   readonly isNeverReplaced?: true;
   /** The `attempts` of its `reschedule` block, unless that is `unlimited`. */
   readonly rescheduleAttempts?: number;
@@ -192,6 +192,8 @@ export interface Scaling {
   readonly nodeId?: NodeId | undefined;
 }
 
+export type StoppedRun = JobRef & Pick<Replica, "id" | "group">;
+
 /**
  * Nomad's jobs, and the capacity available to them. Calls of `job` or `copies` in the same tick of Node's event loop are
  * batched.
@@ -227,6 +229,8 @@ export interface Workloads {
   scale(job: JobRef, scaling: Scaling): Promise<"done" | undefined>;
   /** Stops an allocation after its shutdown delay, and has it replaced. It needs `alloc-lifecycle`. */
   stopAllocation(job: JobRef, allocationId: string): Promise<"done" | undefined>;
+  /** By allocation id, the state of each stopped batch run's replacement. A run that gets none is missing. */
+  reruns(runs: readonly StoppedRun[]): Promise<ReadonlyMap<string, "placed" | "queued">>;
   /** The latest first. Nomad keeps twenty for each task group. */
   scalings(job: JobRef): Promise<Scaling[]>;
 }

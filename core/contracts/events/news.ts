@@ -53,7 +53,8 @@ export const NEWS = {
     },
     "cut-short": {
       says: "not all of its allocations were moved safely",
-      meanwhile: "Nomad starts lost tasks elsewhere if there is capacity.",
+      meanwhile:
+        "Nomad starts services and lost tasks elsewhere if there is capacity. A batch job that is named as stopped may show as complete: run it again.",
       needsYou: true,
       isEnd: true,
     },

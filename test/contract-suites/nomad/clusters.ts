@@ -100,11 +100,14 @@ const TOKENS: Record<TokenKind, TokenInput> = {
 };
 
 /** The model behind its HTTP face, in virtual time. */
-export async function startModelCluster(): Promise<Cluster & OwnAgents> {
+export async function startModelCluster(
+  batchRules: NomadModel["state"]["batchRules"] = "1.11",
+): Promise<Cluster & OwnAgents> {
   const clock = new VirtualClock();
   const model = new NomadModel(clock, { gossipKey: FIRST_GOSSIP_KEY, binPacking: true });
   // The real servers have VOLUME_CLAIM_GC.
   model.state.claimGcSeconds = 30;
+  model.state.batchRules = batchRules;
   const face = await startNomadFace(model);
   const node = (instanceId: string, zone: string, gc = {}, nodePool = "default") => {
     const attributes = { [ZONE_ATTRIBUTE]: zone };

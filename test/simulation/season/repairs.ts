@@ -64,10 +64,10 @@ export class Repairs {
         this.harms.see("image: the newest breaks a service", minute);
     });
     world.aws.ec2.onStateChange(({ imageId }) => tried.add(imageId));
-    world.nomad.onAllocationChange(({ job, nodeName, migrate, clientStatus }) => {
+    world.nomad.onAllocationChange(({ job, nodeName, migrateDisablePlacement, clientStatus }) => {
       if (
         job.type === "batch" &&
-        ((migrate && clientStatus === "running") || clientStatus === "lost")
+        ((migrateDisablePlacement && clientStatus === "running") || clientStatus === "lost")
       )
         this.harms.see(`batch: ${job.id} is stopped`, world.minute);
       if (job.id === "api") broken.add(world.aws.ec2.find(nodeName)?.imageId);

@@ -21,6 +21,7 @@ const POOLS = {
   resubmitted: { nodes: 3 },
   reverted: { nodes: 3 },
   spot: { nodes: 2, spot: true },
+  builds: { nodes: 2, spot: true },
   warned: { nodes: 3, spot: true },
   collected: { nodes: 2, ...IMPATIENT },
 };
@@ -72,6 +73,31 @@ inPool(
     await pools.scaleIn(host);
     expect(await pools.finished(host, "cut-short")).toMatch(/long-batch/);
   },
+);
+
+outsideGate(() =>
+  inPool(
+    "builds",
+    "a build completes elsewhere after a Spot warning, exactly once more",
+    async (_run, [first = "", second = ""]) => {
+      // It outlasts the warning only on the first node.
+      const script = `[ \${node.unique.name} = ${second} ] || exec sleep 3600`;
+      const task = { Config: { command: "/bin/sh", args: ["-c", script] } };
+      const { Job } = jobBody({ id: "build", type: "batch", task });
+      const job = await pools.without(second, async () => {
+        const submitted = await Workload.submitParsed(pools.nomad, "builds", Job);
+        await submitted.settled();
+        return submitted;
+      });
+      pools.stack.cluster.aws.ec2.interruptSpot(first);
+      expect(await pools.finished(first, "drained")).not.toContain("batch job");
+      const runs = (await job.allocations()).sort((a, b) => a.CreateIndex - b.CreateIndex);
+      expect(runs).toMatchObject([
+        { NodeName: first, DesiredStatus: "stop" },
+        { NodeName: second, DesiredStatus: "run", ClientStatus: "complete" },
+      ]);
+    },
+  ),
 );
 
 inPool(

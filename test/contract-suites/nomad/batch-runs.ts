@@ -1,0 +1,84 @@
+import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
+import { allocationsOf, type Cluster } from "./clusters.ts";
+import { jobsIn, NO_DEADLINE, runOn } from "./jobs.ts";
+
+/** What becomes of a batch run that is stopped, by Nomad's release. */
+const RERUNS = {
+  "1.7": [
+    ["a drain's deadline", "with", "placed"],
+    ["a drain's deadline", "without", undefined],
+    ["a request", "with", "placed"],
+    ["a request", "without", undefined],
+  ],
+  "1.11": [
+    ["a drain's deadline", "with", undefined],
+    ["a drain's deadline", "without", undefined],
+    ["a request", "with", "placed"],
+    ["a request", "without", "queued"],
+  ],
+} as const;
+
+const AT_ONCE = { ...NO_DEADLINE, deadlineNanoseconds: -1 };
+
+/** The part of the contract in which Nomad's releases differ. */
+export function batchRunsContract(
+  name: string,
+  release: keyof typeof RERUNS,
+  setup: () => Promise<Cluster>,
+): void {
+  describe(`Nomad contract: ${name}, batch runs in ${release}`, () => {
+    let cluster: Cluster;
+    let jobs = 0;
+    const { nomad, until, jobOf, tidy } = jobsIn(() => cluster);
+    beforeAll(async () => {
+      cluster = await setup();
+    });
+    afterEach(tidy);
+    afterAll(() => cluster?.stop());
+
+    async function startRun() {
+      const job = { id: `contract-run-${jobs++}`, type: "batch", stopTakesSeconds: 1 } as const;
+      const [node, spare] = cluster.nodes;
+      const { copies } = jobOf(job);
+      await runOn(cluster, node, [job]);
+      await nomad().setEligibility(node.id, false);
+      const read = async () => (await allocationsOf(nomad(), node, job.id))[0];
+      return { node, spare, copies, read, run: await read() };
+    }
+
+    test.each(RERUNS[release])(
+      "stopped by %s %s free capacity, its replacement is %s",
+      async (cause, capacity, expected) => {
+        const { node, spare, copies, read, run } = await startRun();
+        const rerunAfterScheduling = async () => {
+          const end = cluster.now().getTime() + 3_000;
+          await until(async () => cluster.now().getTime() >= end);
+          return (await nomad().reruns([run])).get(run.id);
+        };
+        await nomad().setEligibility(spare.id, capacity === "with");
+        if (cause === "a request") {
+          await nomad().stopAllocation(run, run.id);
+          await until(async () => (await read()).desiredStatus === "stop");
+        }
+        await nomad().drain(node.id, AT_ONCE);
+        await until(async () => (await read()).clientStatus === "complete");
+        expect(await read()).toMatchObject({ isMigrating: true, desiredStatus: "stop" });
+        expect(await rerunAfterScheduling()).toBe(expected);
+
+        await nomad().setEligibility(spare.id, true);
+        expect(await rerunAfterScheduling()).toBe(expected && "placed");
+        expect(await copies()).toHaveLength(expected ? 1 : 0);
+        expect((await read()).nextId !== undefined).toBe(expected === "placed");
+      },
+    );
+
+    test("a lost run is replaced, also if a drain's deadline has stopped it before", async () => {
+      const { node, spare, copies, read } = await startRun();
+      await cluster.killClient(0);
+      await nomad().drain(node.id, AT_ONCE);
+      await until(async () => (await read()).clientStatus === "lost");
+      await until(async () => (await copies()).length > 0);
+      expect(await copies()).toMatchObject([{ nodeId: spare.id }]);
+    });
+  });
+}

@@ -1,0 +1,181 @@
+// Nomad runs a batch job again when its node is lost. A drain's deadline must not leave the run worse off.
+import { describe, expect, it } from "vitest";
+import { METRICS } from "../../core/contracts/names.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
+import type { JobInput } from "../../local/nomad/state.ts";
+import { type AroundCall, aroundPortCalls } from "../helpers/crash.ts";
+import { expectBatchRerun, expectBatchStopped, secondsBetween } from "../helpers/expect-drained.ts";
+import { Scenario, type ScenarioOptions } from "../helpers/scenario.ts";
+
+/** The kill timeout needs all the time, so the drain is due at once. */
+const AT_ONCE = { timeoutSeconds: 30 };
+const LATER = { timeoutSeconds: 120 };
+
+/** A build runs on the first instance. */
+async function withBuild(options: ScenarioOptions = {}, job: Partial<JobInput> = {}) {
+  const scenario = await Scenario.atWork(
+    { drain: LATER, ...options },
+    { id: "build", type: "batch", killTimeoutSeconds: 30, stopTakesSeconds: 2, ...job },
+  );
+  const { nomad } = scenario.cluster;
+  const [run] = scenario.running();
+  const setOthersEligible = (eligible: boolean): void => {
+    for (const id of scenario.instances.slice(1))
+      nomad.writes.setEligibility(scenario.node(id), eligible);
+  };
+  return { scenario, nomad, run, setOthersEligible };
+}
+
+const around = (call: string, instead: AroundCall): ScenarioOptions => ({
+  ports: (all) =>
+    aroundPortCalls(all, (carryOut, args, name) =>
+      name === call ? instead(carryOut, args, name) : carryOut(),
+    ),
+});
+
+const failing = (call: string, kind: PortError["kind"], times = Infinity): ScenarioOptions => {
+  let calls = 0;
+  return around(call, (carryOut) =>
+    calls++ < times ? Promise.reject(new PortError("nomad", kind, "it has failed")) : carryOut(),
+  );
+};
+
+describe.each([
+  ["later", LATER],
+  ["at once", AT_ONCE],
+])("a drain that is due %s", (_, drain) => {
+  it("has the run replaced once", async () => {
+    const { scenario, nomad } = await withBuild({ drain });
+    scenario.scaleIn();
+    await expectBatchRerun(scenario);
+    expect(nomad.state.ofJob("default/build")).toHaveLength(2);
+  });
+
+  it("repeats a stop that has failed", async () => {
+    const { scenario } = await withBuild({
+      drain,
+      ...failing("nomad.stopAllocation", "unavailable", 1),
+    });
+    scenario.scaleIn();
+    await expectBatchRerun(scenario);
+  });
+
+  it("does not overtake a scheduler that is 3 s late", async () => {
+    const { scenario, nomad, run } = await withBuild({ drain });
+    const stop = nomad.stopAllocation.bind(nomad);
+    nomad.stopAllocation = () => {
+      nomad.state.update(run, { migrate: true });
+      scenario.clock.in(3, () => stop(run));
+    };
+    scenario.scaleIn();
+    await expectBatchRerun(scenario);
+  });
+
+  it("ends in time if the scheduler never acts on the stop", async () => {
+    const { scenario, nomad, run } = await withBuild({ drain });
+    nomad.stopAllocation = () => nomad.state.update(run, { migrate: true });
+    scenario.scaleIn();
+    await expectBatchStopped(scenario);
+  });
+
+  it("is not delayed by a denied stop, which is no outage", async () => {
+    const denied = await withBuild({ drain, ...failing("nomad.stopAllocation", "denied") });
+    const control = await withBuild({ drain }, { reschedule: { attempts: 0 } });
+    for (const { scenario } of [denied, control]) {
+      scenario.scaleIn();
+      await expectBatchStopped(scenario);
+    }
+    expect(denied.scenario.lastStopAt()).toEqual(control.scenario.lastStopAt());
+    expect(denied.scenario.metric(METRICS.nomadUnavailable)).toBe(0);
+  });
+});
+
+it("stops the other allocations as soon as Nomad has acted on the stop", async () => {
+  const { scenario, run } = await withBuild({ drain: AT_ONCE }, { stopTakesSeconds: 15 });
+  scenario.scaleIn();
+  await scenario.until(() => run.migrate);
+  await scenario.clock.advance(4);
+  expect(scenario.node()?.lastDrain?.status).toBe("complete");
+});
+
+it.each([2, 60])("leaves the run its time, with a poll every %i s", async (pollSeconds) => {
+  const { scenario, run } = await withBuild({ drain: { ...LATER, pollSeconds } });
+  scenario.scaleIn();
+  await scenario.until(() => run.migrate);
+  expect(secondsBetween(scenario.clock.now(), scenario.drainEnds()[0])).toBeLessThanOrEqual(10);
+  await expectBatchRerun(scenario);
+});
+
+it.each<[string, Partial<JobInput>]>([
+  ["forbids rescheduling", { reschedule: { attempts: 0 } }],
+  ["forbids replacement", { disconnect: { lostAfterSeconds: 600, replace: false } }],
+  ["is sysbatch", { type: "sysbatch" }],
+])("a job that %s is left to Nomad, and its owner is told", async (_, job) => {
+  const { scenario, nomad } = await withBuild({}, job);
+  nomad.stopAllocation = () => expect.fail("Drover has stopped it");
+  scenario.scaleIn();
+  await expectBatchStopped(scenario);
+});
+
+it("replaces the run of another client on the same instance", async () => {
+  const { scenario, nomad } = await withBuild({}, { runsSeconds: 1 });
+  const { id } = nomad.addNode({ instanceId: scenario.first, nodePool: "other" });
+  await scenario.startWork({ id: "other", type: "batch", nodePool: "other" });
+  const spare = nomad.addNode({ nodePool: "other" });
+  scenario.scaleIn();
+  await scenario.finished();
+  expect([id, spare.id].map((node) => nomad.runningOn(node).length)).toEqual([0, 1]);
+});
+
+describe("without free capacity", () => {
+  it.each([
+    ["1.11", "drained", 1],
+    ["1.7", "cut-short", 0],
+  ] as const)("on Nomad %s the outcome is %s", async (batchRules, outcome, reruns) => {
+    const { scenario, nomad, setOthersEligible } = await withBuild();
+    nomad.state.batchRules = batchRules;
+    setOthersEligible(false);
+    scenario.scaleIn();
+    expect(await scenario.finished()).toBe(outcome);
+    setOthersEligible(true);
+    await scenario.clock.advance(30);
+    expect(scenario.hostsOf("build")).toHaveLength(reruns);
+  });
+
+  it("the owner is told if Nomad drops the queued replacement 3 s after the run's end", async () => {
+    const { scenario, nomad, run, setOthersEligible } = await withBuild();
+    setOthersEligible(false);
+    scenario.scaleIn();
+    await scenario.until(() => run.clientStatus === "complete");
+    await scenario.clock.advance(3);
+    nomad.state.batchRules = "1.7";
+    setOthersEligible(true);
+    await expectBatchStopped(scenario);
+  });
+
+  it("the owner is told if the queue can't be read", async () => {
+    const { scenario, setOthersEligible } = await withBuild(failing("nomad.reruns", "unavailable"));
+    setOthersEligible(false);
+    scenario.scaleIn();
+    await expectBatchStopped(scenario);
+  });
+
+  it("the owner is told of a run that has ended before Nomad accepted the drain", async () => {
+    const options = { drain: AT_ONCE, ...failing("nomad.drain", "unavailable", 2) };
+    const { scenario, nomad, setOthersEligible } = await withBuild(options);
+    nomad.state.batchRules = "1.7";
+    setOthersEligible(false);
+    scenario.scaleIn();
+    await expectBatchStopped(scenario);
+  });
+
+  it("a replacement that is placed late needs no owner", async () => {
+    const { scenario, run, setOthersEligible } = await withBuild();
+    setOthersEligible(false);
+    scenario.scaleIn();
+    await scenario.until(() => run.clientStatus === "complete");
+    setOthersEligible(true);
+    await expectBatchRerun(scenario);
+    expect(run.nextId).toBeNull();
+  });
+});
