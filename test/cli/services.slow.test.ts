@@ -15,7 +15,7 @@ import { reply, startScriptedServer } from "../helpers/scripted-server.ts";
 import { until } from "../helpers/wait.ts";
 import { drover } from "./in-process.ts";
 
-// test/disruption/overview.test.ts has the rules of the list, and test/e2e/real/hands-off.test.ts a real Nomad.
+// test/services/list.slow.test.ts has the rules of the list, and test/e2e/real/hands-off.test.ts a real Nomad.
 
 const CODES = "\u001b[2J\u001b]0;title\u0007\u202e";
 const HOSTILE = /[^\P{C}\n\t]/u;

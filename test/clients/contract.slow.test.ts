@@ -43,5 +43,5 @@ const { BAO_BIN } = process.env;
 
 vaultContract("the model's HTTP face", startModelVault);
 
-// test/e2e/contracts.test.ts installs one and always checks.
+// test/e2e/real/vault-contract.test.ts installs one and always checks.
 if (BAO_BIN) vaultContract(`a real OpenBao (${BAO_BIN})`, () => startOpenBao(BAO_BIN));

@@ -6,7 +6,7 @@ const missing = missingTool();
 if (missing) {
   it.skip(`NOT RUN: infra/machines/user-data.sh, for want of ${missing} (apt-get install curl jq)`);
 } else {
-  // With a real OpenBao: test/e2e/contracts.test.ts.
+  // With a real OpenBao: test/e2e/real/vault-contract.test.ts.
   userDataContract("the model of Vault", startSameVault, { eachTest: true });
 }
 
