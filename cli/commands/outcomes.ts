@@ -1,8 +1,9 @@
 import { Command } from "commander";
 import { selects } from "../../core/contracts/config/group-names.ts";
 import { NEWS, type News } from "../../core/contracts/events/news.ts";
+import { counted } from "../../core/contracts/util/text.ts";
 import { formatTime } from "../../core/contracts/util/time.ts";
-import { type End, readFinishedOperations } from "../../views/sources/table.ts";
+import { type End, readOutcomes, type WithheldLine } from "../../views/sources/table.ts";
 import {
   configOption,
   type DeploymentOptions,
@@ -41,6 +42,9 @@ export function outcomesCommand(): Command {
 "drover status" shows what is in progress. A node, rotation or run that ended several times in the same way
 counts once, and is listed with the latest reason.
 
+After a time in the mode observe, it also lists what Drover would have done, and sums that up. A week's report:
+  drover outcomes --since 7d
+
 This takes a scan of the whole table, which DynamoDB bills: less than a cent for 10,000 nodes.`,
     )
     .action(outcomes);
@@ -51,20 +55,57 @@ async function outcomes(options: Options): Promise<void> {
   const from = readPastTime("--since", since);
   const deployment = await findDeployment(options, "read");
   const poolGroups = groupsNamed(deployment.config, group ?? "");
-  const finished = (await readFinishedOperations(await deployment.table(), from)).filter(
-    (end) => !group || [group, ...poolGroups].some((name) => selects(name, end.group)),
-  );
+  const isSelected = (each: Pick<End, "group">): boolean =>
+    !group || [group, ...poolGroups].some((name) => selects(name, each.group));
+  const found = await readOutcomes(await deployment.table(), from);
+  const finished = found.ends.filter(isSelected);
+  const withheld = found.withheld.filter(isSelected);
   // Validate the name only if nothing was found, since a removed group still has its history.
-  if (group && finished.length + poolGroups.length === 0) await checkGroup(deployment, group);
+  if (group && finished.length + withheld.length + poolGroups.length === 0)
+    await checkGroup(deployment, group);
   if (json) return print(JSON.stringify(finished, null, 2));
-  if (finished.length === 0) return print(`no operation has ended since ${formatTime(from)}`);
+  if (finished.length > 0) printEnds(finished, all);
+  else print(`no operation has ended since ${formatTime(from)}`);
+  if (withheld.length > 0) printWithheld(withheld);
+}
+
+function printEnds(finished: readonly End[], all = false): void {
   print(countTable(finished));
   const listed = latestOf(all ? finished : finished.filter(needsYou));
-  if (listed.length === 0) return print("none of these outcomes needs you");
+  if (listed.length === 0) {
+    print("none of these outcomes needs you");
+    return;
+  }
   const title = all ? "All outcomes" : "This needs you";
   print(`\n${title} (drover history NAME or drover runs ID says more):`);
   const rows = listed.map(({ at, name, outcome, why }) => [formatTime(at), name, outcome, why]);
   print(formatTable(["ended", "name", "outcome", "why"], rows));
+}
+
+/**
+ * The report of observe mode. An observed fault lasts, and is recorded again and again, so only the first line of each action
+ * counts. A node is drained once, whatever reasons follow.
+ */
+function printWithheld(lines: readonly WithheldLine[]): void {
+  const repetitions = Map.groupBy(lines, ({ nodeId, withheld: { action, text } }) =>
+    [nodeId, action === "drain" ? action : text].join("\n"),
+  );
+  const first = [...repetitions.values()].flatMap((same) => same.slice(0, 1));
+  print("\nIn the mode observe:");
+  const rows = first.map(({ at, nodeId, withheld }) => [formatTime(at), nodeId, withheld.text]);
+  print(formatTable(["when", "node", "Drover would have"], rows));
+  const nodesWith = (action: string): string => {
+    const ids = first.flatMap(({ nodeId, withheld }) => (withheld.action === action ? nodeId : []));
+    return counted(new Set(ids).size, "node");
+  };
+  const moved = first.reduce((sum, { withheld }) => sum + (withheld.allocations ?? 0), 0);
+  const isPartial = first.some(
+    ({ withheld }) => withheld.action === "drain" && withheld.allocations === undefined,
+  );
+  const allocations = `${isPartial ? "at least " : ""}${counted(moved, "allocation")}`;
+  print(
+    `Drover would have drained ${nodesWith("drain")} and moved ${allocations}, and has found ${nodesWith("heal")} to heal.`,
+  );
 }
 
 const NEWS_OF = { node: NEWS.Outcome, rotation: NEWS.Rotation, run: NEWS.Run } as const;

@@ -6,7 +6,7 @@ import { addSeconds } from "../../core/contracts/util/time.ts";
 import { explain, UserError } from "../../views/errors.ts";
 import { openJournals } from "../../views/sources/journals.ts";
 import {
-  readFinishedOperations,
+  readOutcomes,
   readRuns,
   readUnfinished,
   type TableConnection,
@@ -43,7 +43,7 @@ export async function writeReport(
   const at = REAL.now();
   const inProgress = await fromTable(readUnfinished);
   const outcomes = await fromTable((each) =>
-    readFinishedOperations(each, addSeconds(at, -OUTCOMES_SECONDS)),
+    readOutcomes(each, addSeconds(at, -OUTCOMES_SECONDS)).then(({ ends }) => ends),
   );
   const nodes = new Set([
     ...("error" in inProgress ? [] : inProgress.map(({ nodeId }) => nodeId)),

@@ -135,7 +135,7 @@ export abstract class WorkPass<Stored extends WorkRecord> {
   protected note(
     kind: Line["kind"],
     text: string,
-    fields: Pick<Line, "code" | "outcome" | "why" | "move" | "freeSlots"> = {},
+    fields: Pick<Line, "code" | "outcome" | "why" | "move" | "freeSlots" | "withheld"> = {},
   ): void {
     const at = this.now;
     const tookMilliseconds = at.getTime() - this.#stepBeganAt.getTime();

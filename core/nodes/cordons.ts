@@ -3,6 +3,7 @@ import type { Ports } from "../cluster/ports/index.ts";
 import type { NodeId, NomadNodeId } from "../contracts/ids.ts";
 import { METRICS } from "../contracts/names.ts";
 import type { Progress } from "../contracts/stored/node-item.ts";
+import type { Withheld } from "../contracts/stored/table.ts";
 import { secondsBetween } from "../contracts/util/time.ts";
 import { nodesToUncordon, systemJobsIn, type UpdateHold } from "../disruption/system-updates.ts";
 import { again, isLeased } from "../engine/engine.ts";
@@ -128,8 +129,9 @@ export function cordonNode(
   pass: Pass,
   id: NomadNodeId,
   text = "marked the node ineligible",
+  withheld?: Withheld,
 ): ActionResult {
-  return pass.act(text, () => pass.ports.nomad.setEligibility(id, false));
+  return pass.act(text, () => pass.ports.nomad.setEligibility(id, false), withheld);
 }
 
 /** Makes a joining node eligible. Does not wait for system job updates, since the group needs the node. */

@@ -230,16 +230,20 @@ export const completeHooks: Step = {
   async run(pass) {
     for (const hook of pass.openHooks) {
       if (!pass.openHooks.includes(hook)) continue;
-      const result = pass.instanceGone
-        ? markHookEnded(pass, hook, "gone")
-        : await complete(pass, hook);
+      const result = await completeHook(pass, hook);
       if (result.kind !== "next") return result;
     }
     return next;
   },
 };
 
-async function complete(pass: Pass, hook: HookIntent): Promise<StepResult> {
+/** @param how the method of the pass that makes the call. */
+export async function completeHook(
+  pass: Pass,
+  hook: HookIntent,
+  how: "act" | "actWhileObserving" = "act",
+): Promise<StepResult> {
+  if (pass.instanceGone) return markHookEnded(pass, hook, "gone");
   const { instanceId } = pass;
   const { group, name, token } = hook;
   const action = { group, hook: name, token, instanceId };
@@ -248,7 +252,7 @@ async function complete(pass: Pass, hook: HookIntent): Promise<StepResult> {
   const hasJoinFailed = verdict ? verdict.abandon : pass.record.progress.gaveUp !== undefined;
   const isAbandoned = isJoinFlow(pass.record.flow) && hasJoinFailed;
   const result = isAbandoned ? "ABANDON" : "CONTINUE";
-  const done = await pass.act(`completed hook ${name} with ${result}`, () =>
+  const done = await pass[how](`completed hook ${name} with ${result}`, () =>
     pass.ports.autoScaling.complete(action, result),
   );
   if (done === "held back") return next;

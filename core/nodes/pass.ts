@@ -9,6 +9,8 @@ import type { GroupName, NodeId } from "../contracts/ids.ts";
 import { InstanceId } from "../contracts/ids.ts";
 import type { Lifecycle } from "../contracts/lifecycle.ts";
 import { type FlowName, METRICS, type MetricName } from "../contracts/names.ts";
+import { CODES, type Withheld } from "../contracts/stored/table.ts";
+import { redact } from "../contracts/util/text.ts";
 import { addSeconds, earlier, later, secondsBetween } from "../contracts/util/time.ts";
 import { hasKeptData, policyForNode } from "../data/task-group.ts";
 import {
@@ -78,6 +80,11 @@ export class Pass extends WorkPass<NodeRecord> implements Subject {
   /** Whether an operator has paused Drover for this node. The result can change once the node's group is known. */
   isPaused(): boolean {
     return this.mode === "pause";
+  }
+
+  /** Whether Drover only observes this operation: it is no dry run, and no part of it was carried out in the mode `act`. */
+  get isObserving(): boolean {
+    return this.mode === "observe" && !this.isDryRun && !this.hasBegun;
   }
 
   get nodeId(): NodeId {
@@ -165,19 +172,43 @@ export class Pass extends WorkPass<NodeRecord> implements Subject {
   /**
    * Makes a change and writes it to the journal. In observe mode, only logs the change, once, as "would have …".
    * @param text the action in the past tense, as in "marked the node ineligible".
+   * @param withheld what the report of observe mode lists for this action. By default it lists nothing.
    * @returns what `action` returned, or "held back" in observe mode.
    * @throws {Suspended} if the mode has changed during the pass, since the earlier steps assumed `act`.
    */
-  async act<T>(text: string, action: () => Promise<"done" | T>): Promise<"done" | "held back" | T> {
+  async act<T>(
+    text: string,
+    action: () => Promise<"done" | T>,
+    withheld?: Withheld,
+  ): Promise<"done" | "held back" | T> {
     if (this.mode === "act") {
       await this.#confirmMode();
       return this.#do(text, action);
     }
-    if (!this.record.progress.would?.includes(text)) {
-      this.note("would", `would have ${text}`);
-      noteHeldBack(this, text);
-    }
+    this.withhold(text, withheld);
     return "held back";
+  }
+
+  /** Logs an action that observe mode skips, once. The parameters are those of `act`. */
+  withhold(text: string, withheld?: Withheld): void {
+    if (this.hasWithheld(text)) return;
+    const isReported = withheld && !this.isDryRun;
+    const fields = isReported
+      ? { code: CODES.observed, withheld: { ...withheld, text: redact(withheld.text) } }
+      : {};
+    this.note("would", `would have ${text}`, fields);
+    noteHeldBack(this, text);
+  }
+
+  hasWithheld(text: string): boolean {
+    return this.record.progress.would?.includes(text) ?? false;
+  }
+
+  /** Like `act`, for a change that only cancels the effect of Drover's own presence, such as completing its hook. */
+  async actWhileObserving<T>(text: string, action: () => Promise<"done" | T>): Promise<"done" | T> {
+    const result = await action();
+    if (result === "done") this.note("did", `${text} at once, since the mode is observe`);
+    return result;
   }
 
   /** Rereads the mode. With slow servers a pass takes many seconds, and an operator may have paused Drover meanwhile. */

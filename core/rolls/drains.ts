@@ -93,7 +93,7 @@ function stateOf(record: NodeRecord, key: string, { action }: Asks): State {
     const { outcome, why } = finished;
     const wasNeverBegun = outcome === "released" && action !== "release" && !keptUntil;
     if (wasNeverBegun) return ended(`not begun: ${why}`, true);
-    if (status.wasHeldBack && FULFILLED.has(outcome))
+    if (status.wasHeldBack && (FULFILLED.has(outcome) || outcome === "ignored"))
       return ended("not done: Drover changes nothing in observe mode", true);
     return ended(`${outcome}: ${why}`, !FULFILLED.has(outcome));
   }

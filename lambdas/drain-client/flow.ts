@@ -54,6 +54,7 @@ import {
   thenAwaitKeptJobs,
 } from "./kept-volumes.ts";
 import { moveNeighbours } from "./neighbours.ts";
+import { observedSteps } from "./observe.ts";
 import { prepare, surge } from "./prepare.ts";
 import { recheckCancelledDrain } from "./replacements.ts";
 import { abort, cancelOwnDrain, conclude, reconcile, release, suspend } from "./rollback.ts";
@@ -89,8 +90,10 @@ export const drainClient: Flow<DrainPass> = {
   passClass: DrainPass,
   *steps(pass) {
     replan(pass);
-    for (const step of DECIDE) if (appliesTo(pass, step)) yield bind(step, pass);
-    for (const step of stepsFor(pass)) if (appliesTo(pass, step)) yield bind(step, pass);
+    yield* bindAll(DECIDE, pass);
+    const observed = observedSteps(pass);
+    if (!observed) yield* bindAll(RECONCILE, pass);
+    yield* bindAll(observed ?? stepsFor(pass), pass);
   },
   // Needed even when Nomad does not answer: otherwise the hook would time out.
   whileWaiting: [capDeadlineAtHookTimeout, heartbeatHooks, snapshotInTime, wakeForBatchRuns],
@@ -119,15 +122,8 @@ function hasReachedGoal({ record, plan }: DrainPass): boolean {
   return Boolean(arrivedAt || (keptUntil && plan.holdUntil));
 }
 
-const DECIDE = [
-  finishHandover,
-  suspend,
-  decide,
-  reportEndedInstance,
-  restoreSize,
-  reconcile,
-  abortIfStuck,
-];
+const DECIDE = [finishHandover, suspend, decide];
+const RECONCILE = [reportEndedInstance, restoreSize, reconcile, abortIfStuck];
 
 const FORCED = [
   cordonInBulk,
@@ -198,6 +194,10 @@ function stepsFor({ plan, record }: DrainPass): readonly DrainStep[] {
   if (plan.holdUntil && record.progress.keptUntil) return HOLD;
   if (plan.action === "cordon") return CORDON;
   return { voluntary: VOLUNTARY, maintenance: MAINTENANCE, repair: REPAIR }[plan.class];
+}
+
+function* bindAll(steps: readonly DrainStep[], pass: DrainPass): Iterable<Step> {
+  for (const step of steps) if (appliesTo(pass, step)) yield bind(step, pass);
 }
 
 function appliesTo({ policies, record }: DrainPass, { isForKeptVolumes }: DrainStep): boolean {

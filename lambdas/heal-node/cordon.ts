@@ -45,6 +45,7 @@ export const cordon: HealStep = {
       pass,
       node.id,
       "cordoned the node, so that no more tasks fail on it",
+      pass.asRepair(`cordoned the node (${pass.verdict.name})`),
     );
     return done === "done" ? again(1, "Nomad does not show the cordon yet") : next;
   },

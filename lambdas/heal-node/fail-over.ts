@@ -24,7 +24,10 @@ export const failOver: HealStep = {
     if (kind === "unreadable" || items.some(({ state }) => state === "in-use")) return next;
     if ((await readAllocations(pass, node.id)).some(waitsForItsNode)) return next;
     const text = `purged Nomad node ${node.name} (${node.id}), so that its allocations are replaced now`;
-    const purged = await pass.act(text, () => nomad.purge(node.id));
+    const repair = pass.asRepair(
+      "purged the dead node, so that its allocations are replaced sooner",
+    );
+    const purged = await pass.act(text, () => nomad.purge(node.id), repair);
     if (purged !== "done") return next;
     noteFailOver(pass, node);
     return again(1, "Nomad is replacing the purged node's allocations");

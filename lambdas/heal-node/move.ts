@@ -237,5 +237,10 @@ function awaitReplacement(pass: HealPass, node: NomadNode): Again | undefined {
 
 function stop(pass: HealPass, allocation: Allocation): Promise<unknown> {
   const text = `stopped ${allocation.name} (${shortId(allocation)}), which fails its health checks, so that Nomad replaces it`;
-  return pass.act(text, () => pass.ports.nomad.stopAllocation(allocation, allocation.id));
+  const repair = pass.asRepair(`moved ${allocation.name}, which fails its health checks`);
+  return pass.act(text, () => pass.ports.nomad.stopAllocation(allocation, allocation.id), {
+    ...repair,
+    action: "move",
+    allocations: 1,
+  });
 }

@@ -58,11 +58,21 @@ async function waitForSecondDiagnosis(pass: HealPass): Promise<StepResult> {
 }
 
 function finishPastDeadline(pass: HealPass, verdict: Verdict): StepResult {
+  if (pass.isObserving) return reportObserved(pass);
   if (!mayBeReplaced(pass, verdict)) return finish("reported", findings(pass));
   pass.ports.metrics.count(METRICS.heldOff);
   const { waiting } = pass.record;
   const last = waiting ? `; last wait: ${waiting.why}` : "";
   return finish("held-off", `${findings(pass)}; it was not replaced in time${last}`);
+}
+
+/** @param obstacle what would have delayed the repair in the mode `act`. */
+function reportObserved(pass: HealPass, obstacle?: Obstacle): StepResult {
+  const delay = obstacle ? `; a repair would have had to wait: ${obstacle.why}` : "";
+  return finish(
+    "reported",
+    `${findings(pass)}; the mode is observe, so nothing was changed${delay}`,
+  );
 }
 
 /** Waits for the node to recover within its tolerance. After that, reports a node that may not be replaced. */
@@ -143,8 +153,9 @@ export async function releaseSlotWhileBlocked(pass: HealPass): Promise<StepResul
   return undefined;
 }
 
-/** Waits until the obstacle is gone. */
+/** Waits until the obstacle is gone. An observed node is reported instead, since no repair would follow the wait. */
 export function waitForObstacle(pass: HealPass, obstacle: Obstacle): StepResult {
+  if (pass.isObserving) return reportObserved(pass, obstacle);
   const { why, detail, isOutage, code = isOutage && OUTAGE } = obstacle;
   if (isOutage) pass.ports.metrics.count(METRICS.healBreakerOpen);
   return { ...again(OBSTACLE_PAUSE_SECONDS, why, detail), ...(code && { code }) };
@@ -185,11 +196,19 @@ async function handOver(pass: HealPass): Promise<StepResult> {
     occurredAt: now,
     why,
   } as const;
-  const done = await pass.act("handed the node to drain-client to be replaced", async () => {
-    await countMountRepair(pass);
-    await ports.hints.send("drain-client", [{ nodeId: record.nodeId, hint }]);
-    return "done";
-  });
+  const repair = pass.asRepair(
+    `replaced the node (${pass.verdict.name}) unless it recovered or its jobs blocked that`,
+  );
+  const done = await pass.act(
+    "handed the node to drain-client to be replaced",
+    async () => {
+      await countMountRepair(pass);
+      await ports.hints.send("drain-client", [{ nodeId: record.nodeId, hint }]);
+      return "done";
+    },
+    repair,
+  );
+  if (pass.isObserving) return reportObserved(pass);
   if (done === "held back") return finish("reported", `${why}; nothing was changed`);
   noteHandOver(pass, now);
   ports.metrics.count(METRICS.healReplaced);

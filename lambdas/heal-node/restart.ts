@@ -37,7 +37,11 @@ export const restartAgents: HealStep = {
     }
     // Restart only once for failing tasks. Otherwise, while local data blocks the node's replacement, its healthy agents would
     // be restarted every hour.
-    return pass.verdict.name === "tasks-failing" && wasRestarted(pass) ? next : restart(pass);
+    if (pass.verdict.name === "tasks-failing" && wasRestarted(pass)) return next;
+    const obstacle = await obstacleToRestart(pass);
+    if (!obstacle) return restart(pass);
+    // An observed node is reported at the end of its tolerance, whatever would have delayed its repair.
+    return pass.isObserving ? next : waitForObstacle(pass, obstacle);
   },
 };
 
@@ -51,20 +55,24 @@ export const restartOnRequest: HealStep = {
     if (!request || isDone) return next;
     if (pass.pastDeadline)
       return finish("gave-up", "the node's agents could not be restarted before the deadline");
-    return restart(pass);
+    const obstacle = await obstacleToRestart(pass);
+    return obstacle ? waitForObstacle(pass, obstacle) : restart(pass);
   },
 };
 
 async function restart(pass: HealPass): Promise<StepResult> {
-  const obstacle = await obstacleToRestart(pass);
-  if (obstacle) return waitForObstacle(pass, obstacle);
   if (pass.mode === "act" && !isPlanned(pass)) {
     planRestart(pass);
     return again(1, PERSIST_BEFORE_ACTING);
   }
   try {
-    const text = `ordered a restart of ${unitsToRestart(pass).join(", ")} through Systems Manager`;
-    const done = await pass.act(text, () => sendRestartCommand(pass));
+    const units = unitsToRestart(pass).join(", ");
+    const text = `ordered a restart of ${units} through Systems Manager`;
+    const repair =
+      pass.verdict.weight === "well"
+        ? undefined
+        : pass.asRepair(`restarted ${units} (${pass.verdict.name})`);
+    const done = await pass.act(text, () => sendRestartCommand(pass), repair);
     return done === "done" ? again(5, "its agents are being restarted") : next;
   } catch (error) {
     return waitAfterUnansweredRequest(pass, error);

@@ -1,4 +1,6 @@
 import type { NomadNode } from "../../core/cluster/ports/cluster.ts";
+import type { Policies } from "../../core/contracts/config/groups.ts";
+import type { Withheld } from "../../core/contracts/stored/table.ts";
 import type { Verdict, Weight } from "../../core/health/conditions.ts";
 import { conditionNamed, verdictOf } from "../../core/health/conditions.ts";
 import { isProbeDue } from "../../core/health/probe.ts";
@@ -20,6 +22,18 @@ export class HealPass extends Pass {
   signs: Signs | undefined;
   /** The allocations that don't work on the node. */
   symptoms: readonly Symptom[] = [];
+
+  /** While Drover only observes, healing counts as enabled, so that the report shows what enabling it would do. */
+  override get policies(): Policies {
+    const policies = super.policies;
+    return this.isObserving ? { ...policies, heal: { ...policies.heal, enabled: true } } : policies;
+  }
+
+  /** Describes a repair for the report of observe mode. @param text continues "Drover would have". */
+  asRepair(text: string): Withheld {
+    const setting = super.policies.heal.enabled ? "" : ", with heal.enabled: true";
+    return { action: "heal", text: `${text}${setting}` };
+  }
 
   get healing(): HealProgress {
     return this.record.progress.heal ?? {};

@@ -1,3 +1,4 @@
+import type { ModeOf } from "../../core/cluster/ports/index.ts";
 import { policiesOf } from "../../core/contracts/config/groups.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
 import type { Hint, HintReason } from "../../core/contracts/events/messages.ts";
@@ -76,13 +77,14 @@ interface NewHint {
 export async function selectNewHints(
   findings: readonly Finding[],
   recentHints: RecentHints,
-  { records, log, clock }: Pick<SweepPorts, "records" | "log" | "clock">,
+  { records, log, clock, control }: Pick<SweepPorts, "records" | "log" | "clock" | "control">,
   config: Config,
   tryCall: TryCall,
 ): Promise<NewHint[]> {
   const newHints: NewHint[] = [];
   const ofUnknownOwner: Finding[] = [];
   const remaining = [...findings];
+  let modes: Promise<ModeOf | undefined> | undefined;
   while (remaining.length > 0 && newHints.length < MAX_NEW_HINTS) {
     const some = remaining.splice(0, FINDINGS_AT_ONCE);
     const ids = [...new Set(some.map(({ instanceId }) => instanceId))];
@@ -103,7 +105,13 @@ export async function selectNewHints(
       const hint = hintFor(finding, record, config, now);
       if (finding.warnsIfUnowned && !isConfigured(config, record?.group))
         ofUnknownOwner.push(finding);
-      if (hint && !recentHints.has(flow, hint, now)) newHints.push({ flow, hint });
+      if (!hint || recentHints.has(flow, hint, now)) continue;
+      // Observe mode cleans up nothing, so the leftovers of an instance whose end is recorded wait for the mode act.
+      if (finding.reason === "gone" && record && statusOf(record).isGone) {
+        modes ??= tryCall("the mode", () => control.modes());
+        if ((await modes)?.(record.group) === "observe") continue;
+      }
+      newHints.push({ flow, hint });
     }
   }
   if (ofUnknownOwner.length > 0) {

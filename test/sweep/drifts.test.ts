@@ -308,7 +308,7 @@ it("sends a finding again after the work on it has ended, even at the same momen
   };
   const keyAfter = async (record) => {
     const records = { records: async () => new Map([[world.first, record]]) };
-    const ports = { records, log: console, clock: world.clock };
+    const ports = { records, log: console, clock: world.clock, control: world.control };
     const [news] = await selectNewHints(
       [finding],
       { has: () => false },

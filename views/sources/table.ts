@@ -34,6 +34,7 @@ import {
   TABLE,
   UNFINISHED_PARTITIONS,
   WATCH_ITEM,
+  Withheld,
 } from "../../core/contracts/stored/table.ts";
 import { redact } from "../../core/contracts/util/text.ts";
 import { addSeconds, Instant, TIMINGS } from "../../core/contracts/util/time.ts";
@@ -242,27 +243,43 @@ export interface End {
   readonly why: string;
 }
 
+/** A journal line about an action that observe mode has withheld. */
+const WithheldLine = z.object({
+  at: Instant,
+  nodeId: NodeId,
+  group: GroupName.optional(),
+  withheld: Withheld,
+});
+export type WithheldLine = z.output<typeof WithheldLine>;
+
 /**
- * All outcomes since a time, oldest first. A record has only its node's latest operation, so this reads the journals, which
+ * All outcomes and withheld actions since a time, oldest first. A record has only its node's latest operation, so this reads the journals, which
  * takes a scan of the whole table. If a function died as it finished an operation, that outcome can be listed twice.
  */
-export async function readFinishedOperations(
+export async function readOutcomes(
   connection: TableConnection,
   since: Date,
-): Promise<End[]> {
+): Promise<{ readonly ends: End[]; readonly withheld: WithheldLine[] }> {
   const items = await scan(connection, {
-    FilterExpression: "#sk between :from and :to and (#code = :code or begins_with(#text, :text))",
+    FilterExpression:
+      "#sk between :from and :to and (#code = :code or #code = :observed or begins_with(#text, :text))",
     ExpressionAttributeNames: { "#sk": TABLE.sortKey, "#code": "code", "#text": "text" },
     ExpressionAttributeValues: {
       ":from": `${JOURNAL_SORT_KEY_PREFIX}${since.toISOString()}`,
       ":to": JOURNAL_SORT_KEY_END,
       ":code": CODES.finished,
+      ":observed": CODES.observed,
       ":text": FINISHED_WITHOUT_CODE,
     },
   });
-  return readable(connection, LastLine, items)
-    .flatMap(endOf)
-    .sort((a, b) => a.at.getTime() - b.at.getTime());
+  const { ends = [], withheld = [] } = Object.groupBy(items, ({ code }) =>
+    code === CODES.observed ? "withheld" : "ends",
+  );
+  const byTime = (a: { at: Date }, b: { at: Date }): number => a.at.getTime() - b.at.getTime();
+  return {
+    ends: readable(connection, LastLine, ends).flatMap(endOf).sort(byTime),
+    withheld: readable(connection, WithheldLine, withheld).sort(byTime),
+  };
 }
 
 function endOf({

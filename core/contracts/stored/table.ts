@@ -283,6 +283,8 @@ export const CODES = {
   standingBy: "standing-by",
   /** The line of a join that was given up for a cause other than the group's image. */
   otherCause: "other-cause",
+  /** A line that has `withheld`. */
+  observed: "observed",
 } as const;
 
 /** The wait reason when a decision must be stored in the record before Drover acts on it. The journal omits this wait. */
@@ -306,6 +308,17 @@ export type PlannedMove = z.output<typeof PlannedMove>;
 const FreeSlots = z.object({ pool: z.string(), where: z.string(), count: z.number() });
 export type FreeSlots = z.output<typeof FreeSlots>;
 
+/** An action that observe mode has withheld, as `drover outcomes` reports it. */
+export const Withheld = z.object({
+  /** `drain`, `cordon`, `heal`, or `move` for a single replica. A plain string, so that a later release can add values. */
+  action: z.string(),
+  /** Continues "Drover would have". */
+  text: z.string(),
+  /** How many service allocations would have moved. A drain lacks the number if Nomad could not be read. */
+  allocations: z.number().optional(),
+});
+export type Withheld = z.output<typeof Withheld>;
+
 /** A line of a node's journal as the table holds it. */
 export const JournalItem = z.object({
   nodeId: NodeId,
@@ -323,6 +336,7 @@ export const JournalItem = z.object({
   why: z.string().optional(),
   move: PlannedMove.optional(),
   freeSlots: z.array(FreeSlots).readonly().optional(),
+  withheld: Withheld.optional(),
   /** How long the step had taken when this was written. */
   tookMilliseconds: z.number(),
   /** The dry run to which the line belongs. */
@@ -341,5 +355,6 @@ export const LineItem = JournalItem.pick({
   why: true,
   move: true,
   freeSlots: true,
+  withheld: true,
 });
 export type LineItem = z.output<typeof LineItem>;
