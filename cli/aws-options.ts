@@ -28,3 +28,9 @@ export function addAwsOptions(program: Command): void {
 export function regionOption(): string | undefined {
   return region;
 }
+
+/** The arguments after any leading `--profile` and `--region`. */
+export function withoutAwsOptions(args: readonly string[]): readonly string[] {
+  const option = /^--(?:profile|region)(=|$)/.exec(args[0] ?? "");
+  return option ? withoutAwsOptions(args.slice(option[1] ? 1 : 2)) : args;
+}

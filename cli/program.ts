@@ -1,6 +1,6 @@
 import { createRequire } from "node:module";
 import { Command, CommanderError } from "commander";
-import { addAwsOptions } from "./aws-options.ts";
+import { addAwsOptions, withoutAwsOptions } from "./aws-options.ts";
 
 const { version, description } = createRequire(import.meta.url)("../package.json") as {
   version: string;
@@ -76,7 +76,7 @@ for (const stream of [process.stdout, process.stderr]) {
 /** Runs `drover` with these command-line arguments. Errors are printed as a sentence, and set the exit code. */
 export async function runDrover(args: readonly string[]): Promise<void> {
   try {
-    await refuseRunbookAsCommand(args[0] ?? "");
+    await refuseRunbookAsCommand(withoutAwsOptions(args)[0] ?? "");
     await (await programFor(args)).parseAsync(args, { from: "user" });
   } catch (error) {
     if (error instanceof CommanderError && error.exitCode === 0) return;
@@ -100,18 +100,20 @@ export function wholeProgram(): Promise<Command> {
   return createProgram(() => true);
 }
 
-function programFor([first, second]: readonly string[]): Promise<Command> {
-  return createProgram((name) => name === (first === "help" || first === "--" ? second : first));
+function programFor(args: readonly string[]): Promise<Command> {
+  const [first, ...rest] = withoutAwsOptions(args);
+  const wanted = first === "help" || first === "--" ? withoutAwsOptions(rest)[0] : first;
+  return createProgram((name) => name === wanted);
 }
 
 /** Loads the commands that `isNeeded` selects. The others are stubs with only a name and a summary. */
-async function createProgram(isNeeded: (name: string) => boolean): Promise<Command> {
+export async function createProgram(isNeeded: (name: string) => boolean): Promise<Command> {
   const program = new Command("drover").description(description).version(version);
   addAwsOptions(program);
   for (const [group, entries] of Object.entries(COMMANDS)) {
     program.commandsGroup(group);
     for (const [name, [summary, load]] of Object.entries(entries)) {
-      program.addCommand((isNeeded(name) ? await load() : new Command(name)).summary(summary));
+      program.addCommand((isNeeded(name) ? await load() : stubOf(name)).summary(summary));
     }
   }
   program.helpCommand("help [command]", "show the options of a command");
@@ -120,6 +122,13 @@ async function createProgram(isNeeded: (name: string) => boolean): Promise<Comma
     command.exitOverride().configureOutput({ outputError: () => undefined });
   }
   return program.addHelpText("after", HELP);
+}
+
+/** Commander would end a command without an action as a success. */
+function stubOf(name: string): Command {
+  return new Command(name).action(() => {
+    throw new Error(`bug: the command ${name} was not loaded`);
+  });
 }
 
 function withSubcommands(command: Command): Command[] {
