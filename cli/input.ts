@@ -1,6 +1,6 @@
 import { createInterface } from "node:readline/promises";
 import * as z from "zod";
-import { tryParseJson } from "../core/clients/aws/secrets-manager.ts";
+import { findToken } from "../core/clients/stored-token.ts";
 import { readTextFile } from "../core/contracts/util/text-file.ts";
 import { addSeconds, formatTime, secondsOf } from "../core/contracts/util/time.ts";
 import { UserError } from "../views/errors.ts";
@@ -31,23 +31,15 @@ export function readPastTime(option: string, text: string, now = new Date()): Da
 }
 
 /**
- * Reads a Nomad token from a file: alone, in quotes, as the variable NOMAD_TOKEN, or in the output of `nomad acl token create`.
+ * Reads a Nomad token from a file, in any form that `findToken` reads.
  * @throws {UserError} unless the file has exactly one token. The message never quotes the file's content.
  */
 export function readTokenFile(path: string): string {
   const text = readTextFile(path).trim();
   if (!text) throw new UserError(`${path} is empty: write the token into it`);
-  const { SecretID, token = SecretID } = Object(tryParseJson(text));
-  const lines = text
-    .split("\n")
-    .map((line) => line.replace(/\s+#.*/, "").trim())
-    .filter((line) => /^[^#]/.test(line));
-  const named = lines.flatMap(
-    (line) => /^(?:Secret ID|(?:export |set |\$env:)?NOMAD_TOKEN)\s*=\s*(.*)/.exec(line)?.[1] ?? [],
-  );
-  const found = typeof token === "string" ? [token] : named.length > 0 ? named : lines;
-  const bare = /^(["']?)([\w.-]+)\1$/.exec(found.join("\n"))?.[2];
-  if (bare) return bare;
+  const token = findToken(text);
+  // Unlike other servers' tokens, Nomad's is one word. So an error message in the file is not taken for a token.
+  if (token && /^[\w.-]+$/.test(token)) return token;
   throw new UserError(
     `${path} must hold one token: its Secret ID, or the output of nomad acl token create`,
   );

@@ -8,7 +8,7 @@ import {
 } from "@aws-sdk/client-kms";
 import { GetPublicAccessBlockCommand, S3ControlClient } from "@aws-sdk/client-s3-control";
 import * as z from "zod";
-import { tryParseJson } from "../../core/clients/aws/secrets-manager.ts";
+import { tryParseJson } from "../../core/clients/stored-token.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
 import { attempt, type Obstacle } from "./attempt.ts";
 

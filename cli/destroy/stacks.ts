@@ -12,7 +12,7 @@ import {
   EventBridgeClient,
   ListEventBusesCommand,
 } from "@aws-sdk/client-eventbridge";
-import { tryParseJson } from "../../core/clients/aws/secrets-manager.ts";
+import { tryParseJson } from "../../core/clients/stored-token.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
 import { STACKS } from "../../core/contracts/names.ts";
 import { UserError } from "../../views/errors.ts";

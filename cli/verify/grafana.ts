@@ -1,10 +1,10 @@
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import * as z from "zod";
-import { tryParseJson } from "../../core/clients/aws/secrets-manager.ts";
 import type { ApiHttp } from "../../core/clients/http/api.ts";
 import { createNodeTransport, type HttpResponse } from "../../core/clients/http/transport.ts";
 import { readJobAllocations } from "../../core/clients/nomad/job-details.ts";
+import { tryParseJson } from "../../core/clients/stored-token.ts";
 import { GRAFANA_PORT } from "../../core/contracts/config/ingress-and-metrics.ts";
 import { PLATFORM_NAMESPACE } from "../../core/contracts/config/platform.ts";
 import { InstanceId } from "../../core/contracts/ids.ts";

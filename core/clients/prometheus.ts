@@ -1,8 +1,8 @@
 import * as z from "zod";
 import { oneLine } from "../contracts/util/text.ts";
 import { PortError } from "../engine/ports/index.ts";
-import { tryParseJson } from "./aws/secrets-manager.ts";
 import { type Transport, TransportError } from "./http/transport.ts";
+import { tryParseJson } from "./stored-token.ts";
 
 /** The times at which a query is evaluated. */
 export interface Steps {

@@ -6,7 +6,7 @@ import {
 } from "@aws-sdk/client-cloudwatch-logs";
 import { GetObjectCommand, paginateListObjectsV2, S3Client } from "@aws-sdk/client-s3";
 import * as z from "zod";
-import { tryParseJson } from "../../core/clients/aws/secrets-manager.ts";
+import { tryParseJson } from "../../core/clients/stored-token.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
 import { logBucketName, logGroupName } from "../../core/contracts/config/platform-parts.ts";
 import { awslogsPrefix, originOf, vectorPrefix } from "../../core/contracts/log-streams.ts";

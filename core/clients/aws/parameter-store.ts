@@ -24,9 +24,9 @@ import { PARAMETER_WRITES_ITEM } from "../../contracts/stored/table.ts";
 import { addSeconds } from "../../contracts/util/time.ts";
 import type { Clock } from "../../engine/ports/index.ts";
 import { type BatchScheduler, inBatches } from "../cache.ts";
+import { tryParseJson } from "../stored-token.ts";
 import { isConditionalCheckFailed, LostRace, retryOnLostRace } from "./dynamodb.ts";
 import { isNamed, MissingParameter, sdkCall, toPortError, toRedactedPortError } from "./sdk.ts";
-import { tryParseJson } from "./secrets-manager.ts";
 
 const SYSTEM = "ssm";
 /** The most names that GetParameters and DeleteParameters take. */

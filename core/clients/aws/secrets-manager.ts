@@ -6,13 +6,12 @@ import {
 import * as z from "zod";
 import { type Clock, PortError } from "../../engine/ports/index.ts";
 import { TtlCache } from "../cache.ts";
+import { findToken, tryParseJson } from "../stored-token.ts";
 import type { AppRoleCredentials } from "../vault/login.ts";
 import { isNamed, toRedactedPortError } from "./sdk.ts";
 
 const SYSTEM = "secrets-manager";
 const CACHE_TTL_SECONDS = 300;
-
-const JsonToken = z.object({ token: z.string().min(1) });
 
 /** A secret in Secrets Manager. No error contains its value. */
 interface Secret {
@@ -28,16 +27,15 @@ export function createSecret(client: SecretsManagerClient, id: string, clock: Cl
 }
 
 /**
- * The token in a secret's text: the text itself, or the field `token` if it is a JSON object.
+ * The token in a secret's text, in any form that `findToken` reads.
  * @param id names the secret in errors.
  * @throws {PortError} `invalid`.
  */
 export function tokenIn(text: string, id: string): string {
-  const trimmed = text.trim();
-  if (trimmed !== "" && !trimmed.startsWith("{")) return trimmed;
-  const result = JsonToken.safeParse(tryParseJson(trimmed));
-  if (result.success) return result.data.token;
-  const want = 'a token as text, or JSON such as {"token":"…"}';
+  const token = findToken(text);
+  if (token) return token;
+  const want =
+    'a token as text, the output of acl token create, or JSON such as {"token":"…"}, but its value is malformed';
   throw new PortError(SYSTEM, "invalid", `secret ${id} must hold ${want}`);
 }
 
@@ -113,14 +111,4 @@ export function jsonIn<T extends z.ZodType>(
   if (parsed.success) return parsed.data;
   const message = `secret ${id} must hold JSON ${expected}`;
   throw new PortError("secrets-manager", "invalid", message);
-}
-
-/** Parses JSON, or returns undefined for invalid JSON. The error of `JSON.parse` would quote the text, which may be a secret. */
-export function tryParseJson(text: string): unknown {
-  try {
-    return JSON.parse(text);
-  } catch (error) {
-    if (error instanceof SyntaxError) return undefined;
-    throw error;
-  }
 }

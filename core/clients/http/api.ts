@@ -4,6 +4,7 @@ import { compiled } from "../../contracts/stored/codec.ts";
 import { oneLine } from "../../contracts/util/text.ts";
 import { OutOfTime, secondsLeft } from "../../engine/ports/deadline.ts";
 import { PortError, type PortErrorKind } from "../../engine/ports/index.ts";
+import { HEADER_VALUE } from "../stored-token.ts";
 import { Connections } from "./connections.ts";
 import { createFailoverTransport, FailoverError, type ServerList } from "./failover.ts";
 import {
@@ -185,6 +186,11 @@ export class ApiHttp {
     timeout: number,
   ): Promise<HttpResponse | undefined> {
     const { system, title, addressSetting, fixForDenied, meaningOf } = this.#api;
+    if (token && !HEADER_VALUE.test(token)) {
+      const text =
+        "the token is malformed: it has several lines, or a character that HTTP can't send";
+      throw new PortError(system, "denied", `${nameOf(call)}: ${text}`);
+    }
     const secrets = [token ?? "", ...(call.secrets ?? [])].filter((secret) => secret !== "");
     const request = this.#request(call, token);
     const sent = this.#connections.send(request, timeout, nameOf(call));

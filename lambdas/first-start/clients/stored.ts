@@ -11,7 +11,8 @@ import {
   type JournalOptions,
 } from "../../../core/clients/aws/records.ts";
 import { isNamed } from "../../../core/clients/aws/sdk.ts";
-import { fetchText, secretError, tryParseJson } from "../../../core/clients/aws/secrets-manager.ts";
+import { fetchText, secretError } from "../../../core/clients/aws/secrets-manager.ts";
+import { tryParseJson } from "../../../core/clients/stored-token.ts";
 import { encode } from "../../../core/contracts/stored/codec.ts";
 import { FIRST_START_ITEM, FirstStartLine } from "../../../core/contracts/stored/first-start.ts";
 import { TABLE } from "../../../core/contracts/stored/table.ts";

@@ -12,8 +12,8 @@ import {
   replaceParameter,
 } from "../../../core/clients/aws/parameter-store.ts";
 import { isNamed, sdkCall } from "../../../core/clients/aws/sdk.ts";
-import { tryParseJson } from "../../../core/clients/aws/secrets-manager.ts";
 import { type BatchScheduler, inBatches } from "../../../core/clients/cache.ts";
+import { tryParseJson } from "../../../core/clients/stored-token.ts";
 import { asPortError } from "../../../core/cluster/failed-calls.ts";
 import { introductionsPath } from "../../../core/contracts/config/cluster.ts";
 import type { Config } from "../../../core/contracts/config/index.ts";

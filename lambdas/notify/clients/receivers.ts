@@ -1,12 +1,7 @@
 import { createHmac } from "node:crypto";
 import type { SecretsManagerClient } from "@aws-sdk/client-secrets-manager";
 import * as z from "zod";
-import {
-  createSecret,
-  jsonIn,
-  tokenIn,
-  tryParseJson,
-} from "../../../core/clients/aws/secrets-manager.ts";
+import { createSecret, jsonIn, tokenIn } from "../../../core/clients/aws/secrets-manager.ts";
 import { signQuery } from "../../../core/clients/aws/signed-query.ts";
 import {
   type HttpResponse,
@@ -14,6 +9,7 @@ import {
   type Transport,
   TransportError,
 } from "../../../core/clients/http/transport.ts";
+import { tryParseJson } from "../../../core/clients/stored-token.ts";
 import type { Delivery, Notifications } from "../../../core/contracts/config/notifications.ts";
 import { oneLine } from "../../../core/contracts/util/text.ts";
 import { secondsLeft } from "../../../core/engine/ports/deadline.ts";

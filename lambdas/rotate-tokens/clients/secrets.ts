@@ -7,7 +7,8 @@ import {
 } from "@aws-sdk/client-secrets-manager";
 import * as z from "zod";
 import { isNamed } from "../../../core/clients/aws/sdk.ts";
-import { secretError, stringOf, tryParseJson } from "../../../core/clients/aws/secrets-manager.ts";
+import { secretError, stringOf } from "../../../core/clients/aws/secrets-manager.ts";
+import { findToken, tryParseJson } from "../../../core/clients/stored-token.ts";
 import { PortError } from "../../../core/engine/ports/index.ts";
 import type { SecretVersions, Value, Versions } from "../ports.ts";
 
@@ -109,12 +110,15 @@ function toSecretError(secret: string, action: string, cause: unknown): PortErro
 
 const Fields = z.record(z.string(), z.string());
 
-/** Parses the fields of a JSON object; plain text becomes the field `token`. Errors never quote the text. */
+/** Parses the fields of a JSON object; plain text and the output of `acl token create` become the field `token`. Errors never quote the text. */
 function readValue(text: string, secret: string): Value {
   const trimmed = text.trim();
   if (trimmed === "") return {};
-  if (!trimmed.startsWith("{")) return { token: trimmed };
-  const fields = Fields.safeParse(tryParseJson(trimmed));
+  const token = findToken(trimmed);
+  if (!trimmed.startsWith("{")) return { token: token ?? trimmed };
+  const json = tryParseJson(trimmed);
+  if (token && !("token" in Object(json))) return { token };
+  const fields = Fields.safeParse(json);
   if (fields.success) return fields.data;
   const want = "plain text, or a JSON object with only string values";
   throw new PortError(SYSTEM, "invalid", `secret ${secret} must hold ${want}`);

@@ -4,8 +4,8 @@ import {
   appRoleIn,
   clientCertificateIn,
   tokenIn,
-  tryParseJson,
 } from "../../../core/clients/aws/secrets-manager.ts";
+import { tryParseJson } from "../../../core/clients/stored-token.ts";
 import type { AppRoleCredentials } from "../../../core/clients/vault/login.ts";
 import type { VaultSession } from "../../../core/clients/vault/session.ts";
 import type { RotationName } from "../../../core/contracts/config/rotation.ts";

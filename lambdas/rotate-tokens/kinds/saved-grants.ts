@@ -1,6 +1,6 @@
 import * as z from "zod";
-import { tryParseJson } from "../../../core/clients/aws/secrets-manager.ts";
 import type { ApiHttp } from "../../../core/clients/http/api.ts";
+import { tryParseJson } from "../../../core/clients/stored-token.ts";
 
 /**
  * A server forgets a token's grants together with the token. So Drover saves them as a comment in an ACL policy that grants
