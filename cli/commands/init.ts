@@ -31,7 +31,7 @@ export function initCommand(): Command {
     .option("--token-file <file>", "a file with Drover's Nomad token, for a new secret")
     .option(
       "--secret <name>",
-      "the secret with that token (default: drover/nomad-token if there is a file, else no token)",
+      "the secret with that token (default: NAME/nomad-token if there is a file, else no token)",
     )
     .option("--alarm-email <address...>", "who gets the alarms (default: no alarms)")
     .addOption(
@@ -94,9 +94,8 @@ async function init(given: Options): Promise<void> {
     await attach(autoScaling, { described: groups, all }, options, output);
     warnOfOldSoftware();
   } else await writeNewCluster(options, output);
-  print(
-    `\nNext:\n  ${withConfig("drover deploy", output)}\n  ${withConfig("drover verify", output)}`,
-  );
+  const check = groups.length > 0 ? "drover doctor" : "drover verify";
+  print(`\nNext:\n  ${withConfig("drover deploy", output)}\n  ${withConfig(check, output)}`);
   if (groups.length > 0)
     print(`To deploy with Terraform instead: ${withConfig("drover package", output)}`);
 }

@@ -11,6 +11,7 @@ import { readCaller } from "../caller.ts";
 import { NOMAD_TOO_OLD } from "../doctor/versions.ts";
 import { ask, readTokenFile } from "../input.ts";
 import { print, printError } from "../output.ts";
+import { checkConflicts } from "./conflicts.ts";
 import { describeConsul } from "./consul.ts";
 import { type AlarmOptions, addDisruption, alarmsOf, writeConfig } from "./file.ts";
 import { describeGroup, readGroup } from "./groups.ts";
@@ -54,15 +55,15 @@ export async function attach(
   const variables = process.env;
   const address = await chooseAddress(options.nomad ?? variables.NOMAD_ADDR);
   const token = options.tokenFile && readTokenFile(options.tokenFile);
-  const secret = options.secret ?? (token ? "drover/nomad-token" : undefined);
-  const inShell = describeNomad(address, secret, variables);
+  const secret = options.secret ?? (token ? `${options.name}/nomad-token` : undefined);
+  const inShell = describeNomad(options.name, address, secret, variables);
   const network = await readNetwork(described);
   const groups = await Array.fromAsync(described, (each) => readGroup(autoScaling, each));
   const instances = groups.flatMap((group) => group.instances);
   const clients = await readClients(instances, { address, token }, variables);
   const known = { vpc: network.value, groups: all, clientGroups: described.map(nameOf) };
   const nomad = await withServerGroup("nomad", inShell, clients.value?.peers ?? [], known);
-  const consul = await describeConsul(instances, clients.value, variables, known);
+  const consul = await describeConsul(options.name, instances, clients.value, variables, known);
   const entries = groups.map((group) => describeGroup(group, clients.value, Boolean(consul.value)));
 
   const account = described[0]?.AutoScalingGroupARN?.split(":")[4] ?? "";
@@ -96,6 +97,8 @@ export async function attach(
   const config = parseConfig(written, "the options of drover init");
   const [mistake] = [...mistakesIn(config), ...tokensAsNames(config)];
   if (mistake) throw new UserError(mistake);
+  const given = { token, isSecretChosen: options.secret !== undefined };
+  const hasSecret = await checkConflicts(config, given, variables);
   const isTooOld = clients.value?.isTooOld ?? false;
   for (const text of addressWarnings(config, { nomad: nomad.hosts }))
     printError(`warning: ${text}`);
@@ -118,9 +121,10 @@ export async function attach(
   writeAttached({ ...written, groups: lasting }, output);
 
   const missing = withoutHook.map((group) => missingHook(autoScaling, group));
-  if (token && secret) missing.push(missingSecret(secret, token, options.tokenFile));
+  if (token && secret && !hasSecret.value)
+    missing.push(missingSecret(secret, token, options.tokenFile));
   await createMissing(missing, options.yes);
-  const notes = [network, nomad, clients, consul, ...prefixes, ...entries].flatMap(
+  const notes = [network, nomad, hasSecret, clients, consul, ...prefixes, ...entries].flatMap(
     (each) => each.notes,
   );
   await printSummary(autoScaling, config, { described, notes, isTooOld });
@@ -142,6 +146,7 @@ function writeAttached(config: ConfigInput, output: string): void {
 }
 
 const FILE_HEADER = `# Written by drover init. "drover docs configuration" describes every field.
-# mode: observe changes nothing. Set it to act, and deploy again, to have nodes drained.
+# mode: observe changes nothing, and "drover outcomes --since 7d" lists what Drover would have done.
+# Set it to act, and deploy again, to have nodes drained.
 # heal.enabled: true has the agents of unhealthy nodes restarted, and the nodes replaced.
 `;

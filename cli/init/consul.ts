@@ -22,6 +22,7 @@ type Section = Connection<ConfigInput["consul"]>;
  * and no clean-up would finish, so in doubt it is left out.
  */
 export async function describeConsul(
+  deployment: string,
   instances: readonly Instance[],
   clients: Clients | undefined,
   variables: Variables,
@@ -37,7 +38,7 @@ export async function describeConsul(
   const { address } = shell.value;
   if (!Address.safeParse(address).success) return leftOut(UNUSABLE_ADDRESS);
   // Not by raft's peers: by default, the API of Consul's servers listens only on loopback.
-  const inShell = describeServer("consul", address, variables);
+  const inShell = describeServer(deployment, "consul", address, variables);
   const section = await withServerGroup("consul", inShell, [], account);
   if (findObstacle("consul", { vpc: account.vpc, consul: section.value }, section.hosts))
     return leftOut(UNUSABLE_ADDRESS);

@@ -7,6 +7,8 @@ import {
 import { putTerminateHook } from "../../core/clients/aws/auto-scaling.ts";
 import type { Group } from "../../core/contracts/config/groups.ts";
 import { putHookCommand, terminateHookOf } from "../../core/contracts/config/hooks.ts";
+import { quoted } from "../../core/contracts/util/text.ts";
+import { formatDuration } from "../../views/format.ts";
 import { ask } from "../input.ts";
 import { print } from "../output.ts";
 
@@ -15,28 +17,31 @@ interface MissingResource {
   readonly what: string;
   /** The AWS CLI command that creates the resource. */
   readonly command: string;
-  create(): Promise<unknown>;
+  /** @returns what has happened, for the output. */
+  create(): Promise<string>;
 }
 
 export function missingHook(client: AutoScalingClient, group: Group): MissingResource {
   const hook = terminateHookOf(group);
   return {
-    what: `the terminate hook ${hook.name} on ${group.name}: until the mode is act, it delays each termination by 5 minutes`,
+    what: `the terminate hook ${hook.name} on ${group.name}: until Drover is deployed, it delays each termination by ${formatDuration(hook.heartbeatSeconds)}`,
     command: putHookCommand(group.name, hook.name, hook.heartbeatSeconds),
-    create: () => putTerminateHook(client, group.name, hook),
+    create: () =>
+      putTerminateHook(client, group.name, hook).then(() => `created the hook on ${group.name}`),
   };
 }
 
 export function missingSecret(name: string, token: string, file = ""): MissingResource {
   return {
     what: `the secret ${name} with the token in ${file}`,
-    command: `aws secretsmanager create-secret --name ${name} --secret-string file://${file}   # the file must hold the token alone`,
+    command: `aws secretsmanager create-secret --name ${quoted(name)} --secret-string ${quoted(`file://${file}`)}`,
     create: () =>
       new SecretsManagerClient({})
         .send(new CreateSecretCommand({ Name: name, SecretString: token }))
+        .then(() => `created the secret ${name}`)
         .catch((error: unknown) => {
           if (!(error instanceof ResourceExistsException)) throw error;
-          print(`the secret ${name} exists already, and was not changed`);
+          return `the secret ${name} exists already, and was not changed: check that it holds this token`;
         }),
   };
 }
@@ -54,8 +59,7 @@ export async function createMissing(
     for (const { command } of missing) print(`  ${command}`);
     return;
   }
-  for (const { create } of missing) await create();
-  print("created");
+  for (const { create } of missing) print(await create());
 }
 
 /** Asks a question whose answer is no if there is no terminal. */

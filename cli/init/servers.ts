@@ -7,12 +7,13 @@ type Section = ConfigInput["nomad"];
 
 /** The section `nomad`, with the TLS settings and the region that the shell has for Nomad's own CLI. */
 export function describeNomad(
+  deployment: string,
   address: string,
   tokenSecret: string | undefined,
   variables: Variables,
 ): Found<Section> {
   const { NOMAD_REGION: region, NOMAD_TOKEN: shellToken } = variables;
-  const { value, notes } = describeServer("nomad", address, variables);
+  const { value, notes } = describeServer(deployment, "nomad", address, variables);
   return {
     value: { ...value, ...(region && { region }), ...(tokenSecret && { tokenSecret }) },
     notes: shellToken && !tokenSecret ? [...notes, NO_TOKEN] : notes,
@@ -27,6 +28,7 @@ const NO_TOKEN =
  * @throws {ConfigError} or {UserError}, naming the variable whose file can't be used.
  */
 export function describeServer(
+  deployment: string,
   kind: "nomad" | "consul",
   address: string,
   variables: Variables,
@@ -37,7 +39,7 @@ export function describeServer(
   const { ca, serverName, certificate } =
     readServer(kind, { ...variables, [addressVariable]: address })?.tls ?? {};
   // The shell's private key is a person's, so it is never uploaded.
-  const clientCertificateSecret = `drover/${kind}-client-certificate`;
+  const clientCertificateSecret = `${deployment}/${kind}-client-certificate`;
   const tls = {
     ...(ca && { ca: certificatesIn(ca, `${prefix}_CACERT`) }),
     ...(serverName && { serverName }),

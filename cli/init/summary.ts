@@ -2,7 +2,8 @@ import type { AutoScalingClient, AutoScalingGroup } from "@aws-sdk/client-auto-s
 import { describeHooks } from "../../core/clients/aws/auto-scaling.ts";
 import type { Group } from "../../core/contracts/config/groups.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
-import { type Result, runCheck } from "../doctor/finding.ts";
+import { HOOKS } from "../../core/contracts/names.ts";
+import { type Result, runCheck, wrong } from "../doctor/finding.ts";
 import { checkAgents, checkSettings, checkTerminateHook } from "../doctor/surroundings.ts";
 import { UPGRADE_NOMAD } from "../doctor/versions.ts";
 import { print } from "../output.ts";
@@ -33,6 +34,13 @@ export async function printSummary(
     "drain a node before Auto Scaling terminates it": await faults(async (group) => [
       checkTerminateHook(group, await describeHooks(autoScaling, group.name)),
     ]),
+    "drain a node after a Spot interruption warning, or when EC2 stops its instance": [],
+    "drain and replace a node for which EC2 has scheduled a retirement or maintenance, even with healing off":
+      [],
+    "restart a service with one replica when it drains that node, unless the job deploys with a canary":
+      [],
+    "take EBS snapshots of an instance with local data before it ends": [],
+    "remove the nodes of terminated instances from the cluster": [],
     "restart a dead agent": [...healing, ...(await faults(checkAgents))],
     "replace a node that stays unhealthy": [
       ...healing,
@@ -42,6 +50,12 @@ export async function printSummary(
           .flatMap((found) => checkSettings(group, config, found)),
       )),
     ],
+    "stop an instance refresh to a bad image": await faults(async (group) => {
+      const hooks = await describeHooks(autoScaling, group.name);
+      return hooks.some(({ name }) => name === HOOKS.launch)
+        ? []
+        : [wrong("only a launch hook can stop that", "drover docs join")];
+    }),
     "tell somebody about a problem":
       "off" in config.alarms ? ["replace the section alarms with {emails: [ADDRESS]}"] : [],
   };

@@ -71,7 +71,7 @@ async function read(
   const stacks = found.flatMap((stack) => stack ?? []);
   try {
     const hasAutomation = stacks.some(({ id }) => id === "Automation");
-    const config = hasAutomation ? await readConfig(name, identity) : undefined;
+    const config = hasAutomation ? await readDeployedConfig(name, identity) : undefined;
     if (config)
       return { config, stacks, facts: await readFacts(deployment, config, stacks, identity) };
     // A stack Automation whose creation has failed may lack its functions. Its roles are no neighbour's.
@@ -116,7 +116,10 @@ const DOWNLOAD_SECONDS = 120;
  * Reads the deployed configuration from the code of drain-client: every release has that function, and bundles the file with it.
  * @returns undefined if the function does not exist yet.
  */
-async function readConfig(deployment: string, identity: Identity): Promise<Config | undefined> {
+export async function readDeployedConfig(
+  deployment: string,
+  identity: Identity,
+): Promise<Config | undefined> {
   const FunctionName = `${deployment}-drain-client`;
   const found = await new LambdaClient(identity)
     .send(new GetFunctionCommand({ FunctionName }))

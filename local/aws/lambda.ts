@@ -1,15 +1,18 @@
 import type { SqsModel } from "./sqs.ts";
 import type { AwsAnswer } from "./wire.ts";
 
-/** What `drover doctor` asks Lambda: the account's limit, and which functions get messages from their queues. */
+/** What the CLI asks Lambda: the account's limit, a function's code, and which functions get messages from their queues. */
 export class LambdaModel {
   /** How many function instances may run at once in the account. */
   concurrencyLimit = 1_000;
   /** The functions whose event source mapping somebody has disabled. */
   readonly disabled = new Set<string>();
+  /** The ZIP archives of the deployed functions, by their names. */
+  readonly code = new Map<string, Uint8Array>();
 }
 
 const ACCOUNT_SETTINGS = "/2016-08-19/account-settings";
+const FUNCTION = /^\/2015-03-31\/functions\/([\w-]+)$/;
 const MAPPINGS = "/2015-03-31/event-source-mappings";
 
 /** Answers a request of Lambda's REST API. @returns undefined for requests to other APIs. */
@@ -18,6 +21,8 @@ export function answerLambda(
   url: string,
 ): AwsAnswer | undefined {
   const { pathname, searchParams } = new URL(url, "http://lambda.invalid");
+  const functionName = FUNCTION.exec(pathname)?.[1];
+  if (functionName) return describeCode(functionName, lambda.code.get(functionName));
   switch (pathname.replace(/\/$/, "")) {
     case ACCOUNT_SETTINGS: {
       const { concurrencyLimit: limit } = lambda;
@@ -33,6 +38,13 @@ export function answerLambda(
     default:
       return undefined;
   }
+}
+
+function describeCode(name: string, archive: Uint8Array | undefined): AwsAnswer {
+  if (archive)
+    return json({ Code: { Location: `data:;base64,${Buffer.from(archive).toString("base64")}` } });
+  const error = { __type: "ResourceNotFoundException", Message: `Function not found: ${name}` };
+  return { ...json(error), status: 404 };
 }
 
 function json(body: object): AwsAnswer {

@@ -268,10 +268,18 @@ describe("the last lines", () => {
     const { stdout } = await init({}, "--yes", "--alarm-email", "a@shop.test");
     expect(summaryOf(stdout)).toEqual([
       "  drain a node before Auto Scaling terminates it",
+      "  drain a node after a Spot interruption warning, or when EC2 stops its instance",
+      "  drain and replace a node for which EC2 has scheduled a retirement or maintenance, even with healing off",
+      "  restart a service with one replica when it drains that node, unless the job deploys with a canary",
+      "  take EBS snapshots of an instance with local data before it ends",
+      "  remove the nodes of terminated instances from the cluster",
       "  not yet restart a dead agent:",
       "      set heal.enabled: true for each group",
       "  not yet replace a node that stays unhealthy:",
       "      set heal.enabled: true for each group",
+      "  not yet stop an instance refresh to a bad image:",
+      "      clients: only a launch hook can stop that",
+      "        drover docs join",
       "  tell somebody about a problem",
     ]);
   });

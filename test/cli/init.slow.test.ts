@@ -10,9 +10,9 @@ import { createNodeTable } from "../../local/aws/dynamodb.ts";
 import { PACE } from "../../local/demo/stage.ts";
 import { serveAnswers } from "../../local/face.ts";
 import { DROVER_NOMAD_TOKEN } from "../../local/nomad/access.ts";
-import { SlackModel } from "../../local/slack.ts";
-import { type Functions, startFunctions } from "../../local/stack/functions.ts";
+import type { Functions } from "../../local/stack/functions.ts";
 import { type CliWorld, runRedirected, runScript, startCliWorld } from "../helpers/cli.ts";
+import { deployFile } from "../helpers/deploy-file.ts";
 import { drover } from "./in-process.ts";
 
 const GROUP = "nomad-clients";
@@ -231,10 +231,12 @@ it("--new --output writes its file with the zones that offer its instance type, 
 });
 
 /** The commands of the guide that lead from nothing to the first drained node. */
-const COMMANDS = /## Deploy\n[\s\S]*?```sh\n([\s\S]*?)```/
-  .exec(readFileSync("docs/getting-started/deploy.md", "utf8"))?.[1]
-  ?.trim()
-  .split("\n")
+const COMMANDS = [
+  ...readFileSync("docs/getting-started/deploy.md", "utf8").matchAll(
+    /## (?:Deploy|Let Drover act)\n.*?```sh\n(.*?)\n```/gs,
+  ),
+]
+  .flatMap(([, block]) => block.split("\n"))
   .map((line) => line.replace(/ +#.*/, ""));
 
 it("the five commands of the guide lead to a drained node", async () => {
@@ -248,23 +250,12 @@ it("the five commands of the guide lead to a drained node", async () => {
   /** Starts the functions with the configuration as it is now, as a deployment does. */
   async function deploy(): Promise<void> {
     await functions?.stop();
-    const config = readConfigFile(output());
-    const configFile = join(folder, "deployed.json");
-    writeFileSync(configFile, JSON.stringify(config));
-    const variables = {
-      [ENVIRONMENT.configFile]: configFile,
-      [ENVIRONMENT.table]: TABLE_NAME,
-      [ENVIRONMENT.bus]: config.name,
-    };
-    const seconds = { sweep: 2, rotations: 300 };
-    const endpoint = world.environment.AWS_ENDPOINT_URL ?? "";
-    const slack = new SlackModel(aws.clock);
-    functions = startFunctions(aws, endpoint, variables, config, new Map(), seconds, slack);
+    functions = deployFile(world, output(), TABLE_NAME, 2);
   }
   const home = process.cwd();
   process.chdir(folder);
   try {
-    for (const command of COMMANDS ?? []) {
+    for (const command of COMMANDS) {
       const [program, ...args] = command.split(" ");
       if (program === "drover" && args[0] !== "deploy") {
         await expect

@@ -1,4 +1,6 @@
-import { type Rules, warning } from "../change.ts";
+import { sharesGroup } from "../../../core/contracts/config/group-names.ts";
+import { listed } from "../../../core/contracts/util/text.ts";
+import { confirm, type Rule, type Rules, warning } from "../change.ts";
 import {
   APPLIES_AT_ONCE,
   each,
@@ -34,19 +36,32 @@ const SERVER: Rules = {
   maxSockets: APPLIES_AT_ONCE,
 };
 
+const SELECTOR = "group prefix tag tag.key tag.value";
+
+const judgeServers: Rule = ({ to }) =>
+  to === undefined
+    ? warning(
+        "Drover's functions call the host of the address again, and no other server when that one fails. Run drover doctor afterwards.",
+      )
+    : warning(
+        "Drover's functions call these instances directly, so the servers' security groups have to let them in (vpc.serverSecurityGroupIds). Run drover doctor afterwards.",
+      );
+
+/** Other servers together with other groups are another cluster, whose file has the same `name` by mistake. */
+function unlessTakeover(rule: Rule): Rule {
+  return (edit) =>
+    sharesGroup(edit.before, edit.after)
+      ? rule(edit)
+      : confirm(
+          `All groups change, too, so this file seems to describe another cluster. Drover would no longer drain or heal ${listed(edit.before.groups.map(({ name }) => name))}. For a second cluster, choose another name.`,
+        );
+}
+
 /** Nomad and Consul. */
 const CLUSTER_SERVER: Rules = {
   ...SERVER,
   ...each(TOKEN, CONNECTION_RISK),
-  servers: together("group prefix tag tag.key tag.value", ({ to }) =>
-    to === undefined
-      ? warning(
-          "Drover's functions call the host of the address again, and no other server when that one fails. Run drover doctor afterwards.",
-        )
-      : warning(
-          "Drover's functions call these instances directly, so the servers' security groups have to let them in (vpc.serverSecurityGroupIds). Run drover doctor afterwards.",
-        ),
-  ),
+  servers: together(SELECTOR, judgeServers),
 };
 
 const VAULT: Rules = {
@@ -82,7 +97,12 @@ const ROTATION: Rules = {
 /** How Drover reaches the servers, and the credentials that it hands out. */
 export const CONNECTIONS: Rules = {
   ...each("consul vault", CONNECTION_RISK),
-  ...under("nomad", { ...CLUSTER_SERVER, region: CONNECTION_RISK }),
+  ...under("nomad", {
+    ...CLUSTER_SERVER,
+    address: unlessTakeover(() => CONNECTION_RISK),
+    servers: together(SELECTOR, unlessTakeover(judgeServers)),
+    region: CONNECTION_RISK,
+  }),
   ...under("consul", { ...CLUSTER_SERVER, datacenter: CONNECTION_RISK }),
   ...under("vault", VAULT),
 

@@ -36,3 +36,11 @@ export function expandEntries<Entry extends { readonly name: string }>(
     return names.length > 0 ? names.map((name) => ({ ...entry, name })) : entry;
   });
 }
+
+type Entries = Parameters<typeof entryOf>[0];
+
+/** Whether two configurations can select the same group. */
+export function sharesGroup(one: Entries, other: Entries): boolean {
+  const covers = (a: Entries, b: Entries): boolean => b.groups.some(({ name }) => entryOf(a, name));
+  return covers(one, other) || covers(other, one);
+}

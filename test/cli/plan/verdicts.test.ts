@@ -270,3 +270,19 @@ it.each([undefined, { driver: "vector" }])(
     expect(compare(before, shop(set({ "platform.logs": logs }))).verdict).toBe("confirm");
   },
 );
+
+it.each([
+  [{ address: "http://prod:4646" }, [{ name: "prod" }], "confirm"],
+  [{ servers: { group: "servers" } }, [{ name: "prod" }], "confirm"],
+  [{ address: "http://prod:4646" }, [{ name: "prod" }, { prefix: "stag" }], "warning"],
+  [{}, [{ name: "prod" }], "warning"],
+])(
+  "a file for staging that gets the servers %j and the groups %j is a %s",
+  (change, groups, verdict) => {
+    const nomad = { address: "http://nomad:4646" };
+    const before = testConfig({ nomad, groups: [{ name: "staging" }] });
+    expect(compare(before, testConfig({ nomad: { ...nomad, ...change }, groups })).verdict).toBe(
+      verdict,
+    );
+  },
+);

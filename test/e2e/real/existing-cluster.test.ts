@@ -6,13 +6,13 @@ import { join } from "node:path";
 import { inspect } from "node:util";
 import { afterAll, beforeAll, expect, it } from "vitest";
 import { withoutDomain } from "../../../core/cluster/identity.ts";
-import { readConfigFile } from "../../../core/contracts/config/file.ts";
 import { ENVIRONMENT } from "../../../core/contracts/names.ts";
-import { type Functions, startFunctions } from "../../../local/stack/functions.ts";
+import type { Functions } from "../../../local/stack/functions.ts";
 import { drover } from "../../cli/in-process.ts";
 import { operator } from "../../contract-suites/nomad/clusters.ts";
 import { jobBody } from "../../contract-suites/nomad/jobs.ts";
 import { type CliWorld, startCliWorld } from "../../helpers/cli.ts";
+import { deployFile } from "../../helpers/deploy-file.ts";
 import { eventually } from "../../helpers/wait.ts";
 import { program } from "../machinery/programs.ts";
 import { createDroversToken } from "../world/pools.ts";
@@ -77,7 +77,7 @@ beforeAll(async () => {
       .replace(/^mode: observe/m, "mode: act")
       .replaceAll("enabled: false", "enabled: true"),
   );
-  functions = deploy();
+  functions = deployFile(world, file, shell[ENVIRONMENT.table], 5);
   await backdateLeaders(startedAt, shell[ENVIRONMENT.table]);
 });
 
@@ -153,28 +153,6 @@ it("a node is kept for the data of a job that Nomad has forgotten", async () => 
 
 function hostOf(instanceId: string): string {
   return withoutDomain(world.cluster.aws.ec2.get(instanceId).privateDnsName);
-}
-
-/** Starts the functions as a deployment does, but with a sweep every 5 s. */
-function deploy() {
-  const config = readConfigFile(file);
-  const deployed = join(folder, "deployed.json");
-  writeFileSync(deployed, JSON.stringify(config));
-  const variables = {
-    [ENVIRONMENT.configFile]: deployed,
-    [ENVIRONMENT.table]: shell[ENVIRONMENT.table],
-    [ENVIRONMENT.bus]: config.name,
-  };
-  const seconds = { sweep: 5, rotations: 300 };
-  return startFunctions(
-    world.cluster.aws,
-    shell.AWS_ENDPOINT_URL,
-    variables,
-    config,
-    new Map(),
-    seconds,
-    {},
-  );
 }
 
 async function run(...args: string[]): Promise<string> {

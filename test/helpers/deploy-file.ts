@@ -1,0 +1,35 @@
+import { writeFileSync } from "node:fs";
+import { dirname, join } from "node:path";
+import { readConfigFile } from "../../core/contracts/config/file.ts";
+import { ENVIRONMENT } from "../../core/contracts/names.ts";
+import { SlackModel } from "../../local/slack.ts";
+import { startFunctions } from "../../local/stack/functions.ts";
+import type { CliWorld } from "./cli.ts";
+
+/** Starts the functions with a configuration file in real time, as a deployment does, but with more frequent sweeps. */
+export function deployFile(
+  { cluster: { aws }, environment }: CliWorld,
+  file: string,
+  table: string,
+  sweepSeconds: number,
+) {
+  const config = readConfigFile(file);
+  const deployed = join(dirname(file), "deployed.json");
+  writeFileSync(deployed, JSON.stringify(config));
+  const variables = {
+    [ENVIRONMENT.configFile]: deployed,
+    [ENVIRONMENT.table]: table,
+    [ENVIRONMENT.bus]: config.name,
+  };
+  const seconds = { sweep: sweepSeconds, rotations: 300 };
+  const endpoint = environment.AWS_ENDPOINT_URL;
+  return startFunctions(
+    aws,
+    endpoint,
+    variables,
+    config,
+    new Map(),
+    seconds,
+    new SlackModel(aws.clock),
+  );
+}
