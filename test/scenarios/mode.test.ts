@@ -4,6 +4,7 @@ import { METRICS } from "../../core/contracts/names.ts";
 import { expectDrained, expectQueuesEmpty } from "../helpers/expect-drained.ts";
 import { Launches } from "../helpers/launches.ts";
 import { Scenario } from "../helpers/scenario.ts";
+import { Services } from "../helpers/services.ts";
 
 it("changes nothing in pause, and goes on from there", async () => {
   const scenario = await Scenario.atWork();
@@ -33,23 +34,44 @@ it("ends what it has begun, once it may act again after observe mode", async () 
 
 it("only says in observe mode what it would do", async () => {
   const scenario = await Scenario.atWork({}, { id: "web", count: 3 });
-  const before = scenario.cluster.running(scenario.first);
   scenario.control.turn("observe");
   scenario.scaleIn();
-  await scenario.clock.advance(290);
-  expect(scenario.node()).toMatchObject({ eligible: true, drain: null, lastDrain: null });
-  expect(scenario.cluster.running(scenario.first)).toEqual(before);
-  expect(scenario.lifecycleState()).toBe("Terminating:Wait");
-
-  await scenario.finished();
-  expect(scenario.witness.completions).toEqual([]);
+  await scenario.until(() => scenario.witness.completions.length === 1, 5);
+  expect(await scenario.finished()).toBe("instance-gone");
+  await scenario.clock.advance(60);
   // Left to itself the node stays in Nomad's list.
-  expect(scenario.node()?.status).toBe("down");
-  const would = await wouldHave(scenario);
-  expect(would).toContainEqual("would have marked the node ineligible");
-  expect(would).toContainEqual(expect.stringMatching(/^would have drained the node, until/));
-  expect(new Set(would).size).toBe(would.length);
+  expect(scenario.node()).toMatchObject({ status: "down", eligible: true, lastDrain: null });
+  const entries = await scenario.journal.read(NodeId.parse(scenario.first));
+  expect(entries.flatMap(({ kind, text }) => (kind === "saw" ? [] : text))).toEqual([
+    "completed hook drover-terminate with CONTINUE at once, since the mode is observe",
+    "would have drained the node",
+  ]);
   expectQueuesEmpty(scenario);
+});
+
+it("keeps an instance at its hook in observe mode if it was waiting for an operator's drain before", async () => {
+  const scenario = await Scenario.atWork(
+    {},
+    { id: "web", count: 3, stopTakesSeconds: 100, killTimeoutSeconds: 120 },
+  );
+  const spec = { deadlineNanoseconds: 200e9, ignoreSystemJobs: false };
+  scenario.cluster.nomad.writes.drain(scenario.node(), spec, { markEligible: false, meta: null });
+  scenario.scaleIn();
+  await scenario.clock.advance(10);
+  scenario.control.turn("observe");
+  await scenario.clock.advance(60);
+  expect(scenario.lifecycleState()).toBe("Terminating:Wait");
+});
+
+it("ends an observed run without an alarm", async () => {
+  const world = await Services.atWork({}, { id: "shop", count: 2 });
+  world.control.turn("observe");
+  await world.clock.advance(10);
+  const { outcome, why } = await world.ended(world.askFor("Replace"), 86_400);
+  expect([outcome, why]).toEqual(["incomplete", expect.stringContaining("not done")]);
+  expect([METRICS.heldOff, METRICS.deadlinePassed].map((name) => world.metric(name))).toEqual([
+    0, 0,
+  ]);
 });
 
 /** What Drover would have done to an instance, to which it has done nothing. */

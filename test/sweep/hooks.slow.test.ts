@@ -168,8 +168,7 @@ describe("work that has begun", () => {
     world.scaleIn(world.instances[1]);
     await world.clock.advance(1_800);
 
-    // Its hook has run out in the end, and observe mode leaves its node.
-    expect(reasonsOf(sweeping)).toEqual(["terminate-hook", "unhealthy", "gone"]);
+    expect(reasonsOf(sweeping)).toEqual(["terminate-hook", "unhealthy"]);
   });
 });
 

@@ -1,0 +1,82 @@
+import { readFileSync, writeFileSync } from "node:fs";
+import { DynamoDBClient } from "@aws-sdk/client-dynamodb";
+import { PutCommand } from "@aws-sdk/lib-dynamodb";
+import { expect, onTestFinished, vi } from "vitest";
+import { createDocumentClient } from "../../core/clients/aws/dynamodb.ts";
+import { readConfigFile } from "../../core/contracts/config/file.ts";
+import { functionsOf } from "../../core/contracts/config/index.ts";
+import { ENVIRONMENT } from "../../core/contracts/names.ts";
+import { ALARMS } from "../../infra/constructs/alarm-table.ts";
+import { createNotificationTopic, inProcessSns } from "../../local/aws/sns.ts";
+import { MemoryTable } from "../../local/aws/table.ts";
+import { VirtualClock } from "../../local/clock.ts";
+import { modelSurroundings } from "../../local/in-process.ts";
+import { DROVER_NOMAD_TOKEN } from "../../local/nomad/access.ts";
+import { startServerFunctions } from "../../local/servers/deployment.ts";
+import { SlackModel } from "../../local/slack.ts";
+import { existingClusterOn } from "../cli/existing-cluster.ts";
+import { drover } from "../cli/in-process.ts";
+import { stateChanges } from "./alarms.ts";
+import { AS_FOUND } from "./attached.ts";
+
+/** A team's group with a service, without Drover. */
+export async function plainCluster(group = {}) {
+  const clock = new VirtualClock();
+  const image = { ...AS_FOUND.image, isNamedAfterHost: true, hasProbe: false };
+  const clients = { name: "clients", instances: 3, maxSize: 6, hooks: [], image, ...group };
+  const world = await existingClusterOn(clock, clients);
+  const { aws, nomad } = world.cluster;
+  nomad.registerJob({ id: "web", count: clients.instances });
+  await clock.advance(30);
+  return { ...world, clock, aws, nomad };
+}
+
+/** Until the sweep trusts Nomad's leader. */
+export const SETTLE_SECONDS = 480;
+
+/** That cluster with all functions of the file from `drover init --yes`, which has a mail address. */
+export async function observedCluster({ group = {}, edit = (file: string) => file } = {}) {
+  const world = await plainCluster(group);
+  const { aws, nomad, clock, output, environment } = world;
+  const token = world.file("token.txt", nomad.createToken(DROVER_NOMAD_TOKEN));
+  await world.init({}, "--yes", "--token-file", token, "--alarm-email", "ops@shop.test");
+  writeFileSync(output, edit(readFileSync(output, "utf8")));
+  const config = readConfigFile(output);
+  createNotificationTopic(aws, config);
+  const table = new MemoryTable();
+  const models = modelSurroundings(world.cluster, table);
+  const samples = [];
+  const put = (name, value = 1) => void samples.push({ at: clock.now(), name, value });
+  const stop = startServerFunctions(aws, config, {
+    surroundings: { ...models, sns: inProcessSns(aws), slack: new SlackModel(clock) },
+    metrics: { count: (name) => put(name), zero: (name) => put(name, 0), seconds: put },
+    functions: functionsOf,
+  });
+  onTestFinished(async () => void (await stop()));
+  await clock.advance(SETTLE_SECONDS);
+  const linesOf = (id: string) => table.items().filter((item) => item.nodeId === id && item.text);
+  return {
+    ...world,
+    table,
+    history: (id: string): string[] => linesOf(id).map(({ text }) => text),
+    turn: (mode: string) => table.put({ pk: "control", sk: "mode", mode }),
+    /** The alarms that the functions' metrics have set off. */
+    alarms: () =>
+      Object.keys(ALARMS)
+        .filter((name) => samples.some((each) => each.name === ALARMS[name].metric))
+        .filter((name) => stateChanges(name, samples, clock.now()).length > 0),
+    /** What `drover outcomes --since 7d` prints now. */
+    async report(...flags: string[]): Promise<string> {
+      const documents = createDocumentClient(
+        new DynamoDBClient({ endpoint: environment.AWS_ENDPOINT_URL }),
+      );
+      for (const Item of table.items())
+        await documents.send(new PutCommand({ TableName: environment[ENVIRONMENT.table], Item }));
+      vi.setSystemTime(clock.now());
+      const run = await drover(["outcomes", "--since", "7d", ...flags], environment);
+      vi.useRealTimers();
+      expect(run).toMatchObject({ code: 0, stderr: "" });
+      return run.stdout;
+    },
+  };
+}
