@@ -270,8 +270,12 @@ function changesWhileObserving(world: World, broken: Broken): void {
     // Instances are let in whatever the mode: else they would be replaced again and again.
     const said = JSON.stringify(args);
     const isLetIn = name === "autoScaling.complete" && /drover-launch.*CONTINUE/.test(said);
+    const isLetGo =
+      is === "observe" &&
+      name === "autoScaling.complete" &&
+      /drover-terminate.*CONTINUE/.test(said);
     const isUndone = UNDOES.test(`${name} ${said}`);
-    if (isKnown && !isLetIn && !isUndone) broken(`${is}: ${name} ${said}`);
+    if (isKnown && !isLetIn && !isLetGo && !isUndone) broken(`${is}: ${name} ${said}`);
     return carryOut();
   });
 }
