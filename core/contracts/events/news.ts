@@ -64,7 +64,7 @@ export const NEWS = {
       isEnd: true,
     },
     "instance-gone": {
-      says: "gone before Drover could do anything",
+      says: "ended without a drain",
       meanwhile: FINISHED,
       isEnd: true,
     },
