@@ -6,6 +6,7 @@ import type { Software } from "../../core/contracts/config/software.ts";
 import { withSoftware } from "../../infra/machines/software.ts";
 import { property, resourcesOf, type StackTemplate } from "../deploy/assembly.ts";
 import { estimateCost, totalOf } from "../deploy/cost.ts";
+import { compareCapacityRebalancing } from "./capacity-rebalancing.ts";
 import { type Change, refused, VERDICTS, type Verdict, warning, worstOf } from "./change.ts";
 import { compareFields } from "./fields.ts";
 import { compareKeptPools, findFormerVolumes } from "./kept-volumes.ts";
@@ -129,6 +130,7 @@ function compare(
     ...planOf([
       ...changes,
       ...compareResources(stacks, wanted.stacks, removed),
+      ...compareCapacityRebalancing(stacks, wanted.stacks, after),
       ...findDanglingReferences(stacks, wanted.stacks, after),
       ...retained.map(({ change }) => change),
       ...(isInAccount && pending.length > 0 ? warnOfUnreadSizes(comparison) : []),

@@ -74,7 +74,8 @@ export class MachineGroup extends Construct {
       desiredCapacity: props.desired?.toString(),
       vpcZoneIdentifier: subnetsOf(props),
       ...instancesOf(props, template),
-      capacityRebalance: spotPercent > 0,
+      // With `capacity`, Drover can add a node before it drains one, so `events.rebalance` decides.
+      capacityRebalance: spotPercent > 0 && !props.capacity,
       targetGroupArns: props.targetGroupArn ? [props.targetGroupArn] : undefined,
       // Drover has an instance replaced by marking it unhealthy, which `IgnoreUnhealthy` would ignore in the shifted zone.
       availabilityZoneImpairmentPolicy: props.zonalShift

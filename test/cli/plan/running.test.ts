@@ -102,3 +102,20 @@ describe("pending stacks", () => {
     expect([plan.pending, warnings.join("\n")]).toEqual([pending, expect.stringMatching(expected)]);
   });
 });
+
+it.each([
+  ["ends", true, false, {}, true],
+  ["ends, and Drover replaces instead", true, false, { events: { rebalance: "replace" } }, false],
+  ["ends with the Spot instances", true, false, { spotPercent: 0 }, false],
+  ["stays on", true, true, {}, false],
+  ["stays off", false, false, {}, false],
+])("a warning if capacity rebalancing %s", (_, before, after, pool, warns) => {
+  const config = shop((_file, pools) => Object.assign(pools.default, { spotPercent: 100 }, pool));
+  const revision = (CapacityRebalance) => {
+    const Properties = { AutoScalingGroupName: "shop-default", CapacityRebalance };
+    const resources = { Group: { Type: "AWS::AutoScaling::AutoScalingGroup", Properties } };
+    return { config, stacks: [{ id: "Pools", resources, outputs: [], parameters: [] }], facts: {} };
+  };
+  const { changes } = makePlan(revision(before), revision(after));
+  expect(changes.some(({ effect }) => effect.includes("events.rebalance: replace"))).toBe(warns);
+});
