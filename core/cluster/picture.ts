@@ -13,8 +13,11 @@ export interface ClusterReader {
   /** The nodes of these pools. @param withAllocations if false, the nodes have no allocations, which is far cheaper. */
   nodes(pools: ReadonlySet<string>, withAllocations: boolean): Promise<ClusterNode[]>;
   jobs(refs: readonly JobRef[]): Promise<JobLookup>;
-  /** Blocked evaluations, oldest first, excluding those of probe jobs. */
-  blocked(): Promise<BlockedEvaluation[]>;
+  /**
+   * Blocked evaluations, oldest first, excluding those of probe jobs.
+   * @param batch which evaluations of batch jobs to include. With `recent`, those of a long queue may be a minute old.
+   */
+  blocked(batch?: "current" | "recent" | "none"): Promise<BlockedEvaluation[]>;
   /**
    * The current number of queued allocations of each task group. A blocked evaluation has such a number too, but Nomad never
    * updates it.
@@ -55,9 +58,21 @@ export interface BlockedEvaluation extends JobRef {
 }
 
 /** Whether the job may run in the node pool, as far as its evaluation says. */
-export function waitsIn(nodePool: string, { failures }: BlockedEvaluation): boolean {
-  const pool = [...failures.values()][0]?.nodePool ?? "all";
+export function waitsIn(nodePool: string, evaluation: BlockedEvaluation): boolean {
+  const pool = nodePoolOf(evaluation);
   return [pool, nodePool].includes("all") || pool === nodePool;
+}
+
+export function nodePoolOf({ failures }: BlockedEvaluation): string {
+  return [...failures.values()][0]?.nodePool ?? "all";
+}
+
+/** Each blocked evaluation costs Nomad's leader about 1 KB for each read. */
+const LONG_QUEUE_RUNS = 500;
+
+/** Whether so many batch runs wait that they are read only once a minute. */
+export function isLongQueue(blocked: readonly BlockedEvaluation[]): boolean {
+  return blocked.filter(({ isBatch }) => isBatch).length > LONG_QUEUE_RUNS;
 }
 
 export interface Failure {

@@ -3,7 +3,7 @@ import type { TaskOutcome } from "../cluster/ports/tasks.ts";
 import { startedHealthy } from "../cluster/replicas.ts";
 import type { NomadNodeId } from "../contracts/ids.ts";
 import { secondsBetween } from "../contracts/util/time.ts";
-import { failsToStart, familyOf, isSameTaskGroup, works } from "./outcomes.ts";
+import { failsToStart, familyOf, isSameTaskGroup, peersOf, works } from "./outcomes.ts";
 
 // An image is good if what was healthy on the old nodes is healthy on the new ones. docs/concepts/how-rolls-work.md has the
 // rules for users.
@@ -27,24 +27,27 @@ export function failuresOfImage(
 ): TaskOutcome[] {
   const isNew = ({ nodeId }: TaskOutcome): boolean => newNodes.includes(nodeId);
   const established = establishedNodes(all, since, now);
-  const failures = all.filter(
+  const onNew = all.filter(isNew);
+  const onOld = all.filter((each) => !isNew(each));
+  return onNew.filter(
     (each) =>
-      isNew(each) && !established.has(each.nodeId) && failsToStart(each) && each.createdAt >= since,
+      !established.has(each.nodeId) &&
+      each.createdAt >= since &&
+      failsOnNewNodes(each, onNew, now) &&
+      arePeersHealthy(peersOf(each, onOld), each.createdAt, now),
   );
-  return failures.filter((failed) => {
-    const peers = all.filter(
-      (each) => isSameTaskGroup(each, failed) && each.version === failed.version,
-    );
-    const onNew = peers.filter(isNew);
-    if (onNew.some((each) => works(each, now))) return false;
-    if (failed.jobType.endsWith("batch") && onNew.filter(failsToStart).length < BATCH_FAILURES)
-      return false;
-    return arePeersHealthy(
-      peers.filter((each) => !isNew(each)),
-      failed.createdAt,
-      now,
-    );
-  });
+}
+
+/** Whether the allocation has failed to start, and its peers on the new nodes do not clear the image. */
+export function failsOnNewNodes(
+  outcome: TaskOutcome,
+  onNew: readonly TaskOutcome[],
+  now: Date,
+): boolean {
+  if (!failsToStart(outcome)) return false;
+  const peers = peersOf(outcome, onNew);
+  if (peers.some((each) => works(each, now))) return false;
+  return !outcome.jobType.endsWith("batch") || peers.filter(failsToStart).length >= BATCH_FAILURES;
 }
 
 /** The nodes that ran services or batch jobs before `before`. A failure on these nodes is left to healing. */

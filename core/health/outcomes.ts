@@ -42,26 +42,38 @@ export function isSameTaskGroup(one: TaskOutcome, other: TaskOutcome): boolean {
   return one.group === other.group && familyOf(one) === familyOf(other);
 }
 
+/** The allocations of the same task group in the same version of the job, including this one. */
+export function peersOf(outcome: TaskOutcome, all: readonly TaskOutcome[]): TaskOutcome[] {
+  return all.filter((each) => each.version === outcome.version && isSameTaskGroup(each, outcome));
+}
+
+/** How many batch task groups one read compares with other nodes. Those with the most failures come first. */
+const MAX_SAMPLED_GROUPS = 5;
+
 /**
- * Reads the evidence for judging some nodes: their allocations, all allocations of the jobs that have failed there since
- * `since`, and the allocations of the other nodes on which these jobs fail. If nothing has failed, only the first list is
- * read.
- * @param hasFailed which allocations count as failed.
+ * Reads the evidence for judging some nodes: their allocations, and those of the jobs that have failed there since `since`. Batch
+ * runs are sampled. A failed run whose task group was not sampled is left out, since nothing shows how it fares elsewhere.
+ * @param isSuspect which of the nodes' allocations need a comparison.
  */
 export async function readOutcomes(
   nomad: TaskOutcomes,
   nodes: readonly NomadNodeId[],
   since: Date,
-  hasFailed: (outcome: TaskOutcome) => boolean = failsToStart,
+  isSuspect: (outcome: TaskOutcome, onNodes: readonly TaskOutcome[]) => boolean,
 ): Promise<TaskOutcome[]> {
   const onNodes = await nomad.outcomesOn(nodes);
-  const failed = onNodes.filter((each) => hasFailed(each) && each.createdAt >= since);
-  const jobs = failed.map(({ namespace, jobId }) => ({ namespace, jobId: parentOf(jobId) }));
-  const ofJobs = await nomad.outcomesOf(jobs);
-  const others = ofJobs.flatMap(({ failure, nodeId }) =>
-    failure && !nodes.includes(nodeId) ? nodeId : [],
+  const { runs = [], replicas = [] } = Object.groupBy(
+    onNodes.filter((each) => each.createdAt >= since && isSuspect(each, onNodes)),
+    ({ jobType }) => (jobType.endsWith("batch") ? "runs" : "replicas"),
   );
-  const all = [...onNodes, ...ofJobs, ...(await nomad.outcomesOn(others))];
+  const groups = [...Map.groupBy(runs, (each) => `${familyOf(each)} ${each.group}`).values()];
+  groups.sort((a, b) => b.length - a.length);
+  const unsampled = new Set(groups.splice(MAX_SAMPLED_GROUPS).flat());
+  const samples = groups
+    .flatMap(([first]) => first ?? [])
+    .map((run) => nomad.sampleRuns({ ...run, jobId: parentOf(run.jobId) }, nodes));
+  const peers = await Promise.all([nomad.outcomesOf(replicas), ...samples]);
+  const all = [...onNodes.filter((each) => !unsampled.has(each)), ...peers.flat()];
   return [...new Map(all.map((each) => [each.id, each])).values()];
 }
 

@@ -3,7 +3,7 @@ import type { TaskOutcome } from "../cluster/ports/tasks.ts";
 import type { Policies } from "../contracts/config/groups.ts";
 import type { NomadNodeId } from "../contracts/ids.ts";
 import { secondsBetween } from "../contracts/util/time.ts";
-import { failsToStart, familyOf, isSameTaskGroup, works } from "./outcomes.ts";
+import { failsToStart, familyOf, peersOf, works } from "./outcomes.ts";
 import { MAX_JOBS } from "./symptoms.ts";
 
 // When a node is probed, and how a node that can't run a probe is judged instead.
@@ -49,14 +49,10 @@ export function jobsThatCannotStart(
   since: Date,
   now: Date,
 ): string[] {
-  const isNotStarted = (each: TaskOutcome): boolean =>
-    failsToStart(each) && (each.failure?.kind === "setup" || each.failure?.kind === "driver");
   const failures = all
     .filter((each) => each.nodeId === nodeId && each.createdAt >= since && isNotStarted(each))
     .filter((failed) => {
-      const peers = all.filter(
-        (each) => isSameTaskGroup(each, failed) && each.version === failed.version,
-      );
+      const peers = peersOf(failed, all);
       const working = peers.filter((each) => works(each, now));
       const hasRecovered = working.some(
         (each) => each.nodeId === nodeId && (each.startedAt ?? each.createdAt) > failed.createdAt,
@@ -70,4 +66,10 @@ export function jobsThatCannotStart(
   // System jobs are not enough: they run on every node, even on nodes that lack what the job needs.
   const isEnough = jobs.length >= 2 && failures.some(({ jobType }) => jobType !== "system");
   return isEnough ? jobs.slice(0, MAX_JOBS) : [];
+}
+
+/** Whether Nomad's setup or the task driver has failed the allocation's start. */
+export function isNotStarted(outcome: TaskOutcome): boolean {
+  const kind = outcome.failure?.kind;
+  return failsToStart(outcome) && (kind === "setup" || kind === "driver");
 }

@@ -2,7 +2,7 @@ import type { TaskOutcome } from "../cluster/ports/tasks.ts";
 import { awaitsVerdict, HEALTHY_DEADLINE_SECONDS } from "../cluster/replicas.ts";
 import { secondsBetween } from "../contracts/util/time.ts";
 import type { CurrentChecks } from "./node-checks.ts";
-import { describeFailure, failsToStart, familyOf } from "./outcomes.ts";
+import { describeFailure, failsToStart, familyOf, works } from "./outcomes.ts";
 
 // The users' tasks fail for many reasons, so they only say which node to probe. docs/tasks/heal.md has the rules for users.
 
@@ -24,12 +24,16 @@ export interface Symptom {
 /**
  * Finds the allocations that have failed to start, stay pending, or run and fail their checks now. A missing image, secret
  * or volume is no symptom.
+ * @param outcomes those of one node.
+ * @param canProbe whether a probe can check the node. Only then do the exits of batch tasks count, if nothing succeeds there.
  */
 export function symptomsOf(
   outcomes: readonly TaskOutcome[],
   checks: readonly CurrentChecks[],
   now: Date,
+  canProbe = false,
 ): Symptom[] {
+  const countsExits = canProbe && !hasRecentSuccess(outcomes, now);
   const failing = new Set(
     checks.flatMap(({ id, checks }) => (checks.kind === "failing" ? id : [])),
   );
@@ -49,12 +53,32 @@ export function symptomsOf(
       return { ...of, kind: "pending", why: `${job} stays pending, and can't be stopped` };
     if (failing.has(id) && (!awaitsVerdict(each) || age >= HEALTHY_DEADLINE_SECONDS))
       return { ...of, kind: "failing-checks", why: `${job} fails its health checks` };
+    if (isBatchExit(each) && !countsExits) return [];
     // Nomad's verdict "unhealthy" does not count by itself: it is never revised, and lost allocations get it too.
     const isStartFailure = ["setup", "driver", "crash"].includes(failure?.kind ?? "");
     const isRecent = secondsBetween(changedAt, now) < SYMPTOM_SECONDS;
     return isStartFailure && failsToStart(each) && isRecent
       ? { ...of, kind: "failed-start", why: describeFailure(each) }
       : [];
+  });
+}
+
+/** A build that exits with an error has usually got bad input. */
+function isBatchExit({ jobType, startedAt, failure }: TaskOutcome): boolean {
+  return jobType.endsWith("batch") && startedAt !== undefined && failure?.kind === "crash";
+}
+
+/** After so many exits in a row, an earlier success no longer counts. A node that fails runs quickly would use up their queue. */
+const EXITS_IN_A_ROW = 10;
+
+/** Whether a batch run has lately finished, or an allocation has lately started and works. */
+function hasRecentSuccess(outcomes: readonly TaskOutcome[], now: Date): boolean {
+  const exits = outcomes.filter(isBatchExit);
+  return outcomes.some((each) => {
+    const at = each.state === "finished" ? each.changedAt : each.startedAt;
+    if (!at || each.jobType === "system" || !works(each, now)) return false;
+    const exitsSince = exits.filter(({ changedAt }) => changedAt > at).length;
+    return secondsBetween(at, now) < SYMPTOM_SECONDS && exitsSince < EXITS_IN_A_ROW;
   });
 }
 

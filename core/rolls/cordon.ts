@@ -74,11 +74,15 @@ export function planCordon(roll: Roll, members: readonly GroupMember[]): "not ye
   return undefined;
 }
 
-/** @returns undefined while a system job is partly updated, or another drain in the pool needs the capacity. */
+/** The run's record names the jobs that wait when a cordon begins, and has to stay small. */
+const MAX_BLOCKED_JOBS = 200;
+
+/** @returns undefined while a system job is partly updated, or another drain or a queue in the pool needs the capacity. */
 function findCordon(roll: Roll, ids: readonly NodeId[]): Cordon | undefined {
   const jobs = systemJobsOf(roll);
   if (jobs.some(isPartlyUpdated) || findLeaving(roll)) return undefined;
   const blockedJobs = roll.read("blocked").map(nameOf);
+  if (blockedJobs.length > MAX_BLOCKED_JOBS) return undefined;
   const records = roll.readEach("record", ids);
   const nodes = roll.readEach("nomadNode", ids).flatMap((node, index) => {
     const record = records[index];

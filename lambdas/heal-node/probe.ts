@@ -8,6 +8,7 @@ import { again, finish, next } from "../../core/engine/engine.ts";
 import { FAILED_PROBES } from "../../core/health/breaker.ts";
 import { readOutcomes } from "../../core/health/outcomes.ts";
 import {
+  isNotStarted,
   isProbeDue,
   jobsThatCannotStart,
   mayProbe,
@@ -190,7 +191,7 @@ async function findJobsFailingOnlyHere(pass: HealPass, { id }: NomadNode): Promi
   const since = addSeconds(pass.healing.tasks?.since ?? pass.now, -SYMPTOM_SECONDS);
   return jobsThatCannotStart(
     id,
-    await readOutcomes(pass.ports.nomad, [id], since),
+    await readOutcomes(pass.ports.nomad, [id], since, isNotStarted),
     since,
     pass.now,
   );

@@ -5,7 +5,7 @@ import { listed } from "../../core/contracts/util/text.ts";
 import { formatTime } from "../../core/contracts/util/time.ts";
 import type { CurrentChecks } from "../../core/health/node-checks.ts";
 import { checkedOn, readCurrentChecks } from "../../core/health/node-checks.ts";
-import { isProbeDue } from "../../core/health/probe.ts";
+import { isProbeDue, mayProbe } from "../../core/health/probe.ts";
 import type { Reading } from "../../core/health/readers.ts";
 import type { Signs } from "../../core/health/signs.ts";
 import { signsOfTasks } from "../../core/health/signs.ts";
@@ -66,9 +66,10 @@ export async function readTasks(
 
 async function readSymptoms(
   pass: HealPass,
-  { id }: NomadNode,
+  node: NomadNode,
   prefetched: PrefetchedAllocations,
 ): Promise<Symptom[]> {
+  const { id } = node;
   const allocationsOfNode = prefetched?.id === id ? prefetched.allocations : undefined;
   // An empty list is not cached, since `readAllocations` confirms an empty list with a second read.
   if (allocationsOfNode?.length) pass.allocations ??= allocationsOfNode;
@@ -78,7 +79,7 @@ async function readSymptoms(
       checkedOn(id, allocationsOfNode ?? (await readAllocations(pass, id))),
     );
   const [outcomes, checks] = await Promise.all([pass.ports.nomad.outcomesOn([id]), readChecks()]);
-  const symptoms = symptomsOf(outcomes, checks, pass.now);
+  const symptoms = symptomsOf(outcomes, checks, pass.now, mayProbe(pass.policies, node));
   const failing = symptoms.filter(({ kind }) => kind === "failing-checks");
   const unread = checks.filter((each) => each.checks.kind === "unknown");
   noteFailingChecks(

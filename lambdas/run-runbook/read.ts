@@ -93,7 +93,7 @@ const PARTS: {
     return (await Promise.all(groups)).flatMap((each) => each ?? []);
   },
   blocked: async (roll, { ports }) =>
-    (await (await ports.nomad()).blocked()).filter((each) => waitsIn(poolOf(roll), each)),
+    (await (await ports.nomad()).blocked("recent")).filter((each) => waitsIn(poolOf(roll), each)),
   systemJobs: async (roll, { ports }) =>
     systemJobsIn(poolOf(roll), await (await ports.nomad()).systemJobs()),
   tasks: readNewTasks,

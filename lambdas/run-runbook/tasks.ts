@@ -13,10 +13,11 @@ import { ifUnreadable } from "../../core/engine/stored.ts";
 import {
   awaitedSystemJobs,
   establishedNodes,
+  failsOnNewNodes,
   failuresOfImage,
   isUndecided,
 } from "../../core/health/image.ts";
-import { describeFailure, failsToStart, readOutcomes } from "../../core/health/outcomes.ts";
+import { describeFailure, readOutcomes } from "../../core/health/outcomes.ts";
 import { shortId } from "../../core/nodes/harm.ts";
 import { type NodeStatus, statusOf } from "../../core/nodes/status.ts";
 import { groupOf } from "../../core/rolls/group.ts";
@@ -40,7 +41,7 @@ const MAX_SAMPLED = 3;
 
 /**
  * Reads the tasks on the newest replacements, and on the group's other current instances, such as one that scale-pools has
- * added for a drain. Unless a task has failed, that is one request to Nomad.
+ * added for a drain. Unless a task has failed, only those nodes are read.
  */
 export async function readNewTasks(roll: Roll, pass: RunPass): Promise<NewTasks> {
   if (roll.isServers || roll.asked.dryRun) return {};
@@ -85,9 +86,9 @@ async function judgeTasks(
   if (watched.size === 0) return {};
   const { askedAt, continuedAt: since = askedAt } = record;
   const nodes = [...watched.keys()];
-  const hasFailed = (each: TaskOutcome): boolean =>
-    failsToStart(each) || incidentsOf(withChecks(each, watched), now).length > 0;
-  const all = await readOutcomes(await pass.ports.nomad(), nodes, since, hasFailed);
+  const isSuspect = (each: TaskOutcome, onNew: readonly TaskOutcome[]): boolean =>
+    failsOnNewNodes(each, onNew, now) || incidentsOf(withChecks(each, watched), now).length > 0;
+  const all = await readOutcomes(await pass.ports.nomad(), nodes, since, isSuspect);
   const isSuspected = [...watched.values()].some(({ failingChecks }) => failingChecks.length > 0);
   const degraded = isSuspected ? await readDegraded(pass) : new Set<string>();
   const judge = (newer: Nodes, older: Nodes = new Map()) => {

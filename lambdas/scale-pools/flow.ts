@@ -1,7 +1,7 @@
 import { hash } from "node:crypto";
-import { asPortError } from "../../core/cluster/failed-calls.ts";
+import { asPortError, ignorePortError } from "../../core/cluster/failed-calls.ts";
 import { jobName } from "../../core/cluster/job-names.ts";
-import type { BlockedEvaluation } from "../../core/cluster/picture.ts";
+import { type BlockedEvaluation, isLongQueue, waitsIn } from "../../core/cluster/picture.ts";
 import { suspendsZoneRebalancing } from "../../core/contracts/config/zone-rebalancing.ts";
 import type { Message } from "../../core/contracts/events/messages.ts";
 import { METRICS } from "../../core/contracts/names.ts";
@@ -19,8 +19,10 @@ import {
 } from "../../core/engine/engine.ts";
 import { reserving } from "../../core/engine/ports/deadline.ts";
 import { PortError } from "../../core/engine/ports/index.ts";
+import { statusOf } from "../../core/nodes/status.ts";
 import { addFailedScalings } from "./failed-scalings.ts";
 import { type Growth, planGrowth } from "./grow.ts";
+import type { NodeGroup } from "./node-group.ts";
 import { ScalePass } from "./pass.ts";
 import type { Scaler } from "./ports.ts";
 import { isMoving, rebalance, uncordon } from "./rebalance.ts";
@@ -30,6 +32,7 @@ import { scaleIn } from "./scale-in.ts";
 import { type Candidate, dueAt } from "./shrink.ts";
 import { sitesIn } from "./sites.ts";
 import { readForShrinking, readSurvey, type ShrinkSurvey, type Survey } from "./survey.ts";
+import { advanceWaits } from "./waits.ts";
 import { suspendZoneRebalancing } from "./zone-rebalancing.ts";
 
 /** The interval between checks for waiting jobs, if a group has `capacity`. */
@@ -56,15 +59,23 @@ export async function scalePools({ kind }: Pick<Message, "kind">, scaler: Scaler
   if (kind === "scheduled" && config.groups.some(({ capacity }) => capacity)) {
     for (let at = CHECK_SECONDS; at < PASS_SECONDS; at += CHECK_SECONDS) await ports.checkIn(at);
   }
-  const blocked = await ports.nomad.blocked().catch(asPortError);
+  const blocked = await ports.nomad
+    .blocked(kind === "scheduled" ? "current" : "recent")
+    .catch(asPortError);
   if (kind !== "scheduled" && blocked instanceof PortError) return;
-  const work = defineOperation(scaler, blocked);
+  const digest = blocked instanceof PortError ? undefined : await digestOf(blocked, scaler);
+  // A pass needs the current queue. A run that has been placed since an earlier read would count twice.
+  const work = defineOperation(scaler, async () => {
+    if (blocked instanceof PortError) throw blocked;
+    const isCurrent = kind === "scheduled" || !isLongQueue(blocked);
+    return { digest, blocked: isCurrent ? blocked : await ports.nomad.blocked() };
+  });
   const { record } = await takeLease(work, (stored): Decision<CapacityItem> => {
     const now = ports.clock.now();
     if (!stored) return { kind: "take", record: NEW_RECORD };
     if (isLeased(stored, now)) return { kind: "drop", why: "another pass is in progress" };
     const isDue = kind === "scheduled" || !stored.tick || stored.tick.at <= now;
-    const isNew = !(blocked instanceof PortError) && digestOf(blocked) !== stored.evaluations;
+    const isNew = digest !== stored.evaluations;
     return isDue || isNew ? { kind: "take", record: stored } : { kind: "drop", why: "no news" };
   });
   if (record) await runPass(work, record);
@@ -72,13 +83,23 @@ export async function scalePools({ kind }: Pick<Message, "kind">, scaler: Scaler
 
 const NEW_RECORD: CapacityItem = { version: 0, jobs: [], groups: [], unneeded: [], kept: [] };
 
-function digestOf(blocked: readonly BlockedEvaluation[]): string {
-  return hash("sha1", blocked.map(({ revision }) => revision).join());
+/** A long queue changes all the time. The digest then covers only the other jobs, and the drains that need capacity. */
+async function digestOf(blocked: readonly BlockedEvaluation[], { ports }: Scaler): Promise<string> {
+  if (!isLongQueue(blocked)) return hash("sha1", blocked.map(({ revision }) => revision).join());
+  const others = blocked.flatMap(({ revision, isBatch }) => (isBatch ? [] : revision));
+  const records = (await ports.readOperations().catch(ignorePortError)) ?? [];
+  const drains = records.flatMap((each) => (statusOf(each).needsCapacity ? each.nodeId : []));
+  return hash("sha1", JSON.stringify([others, drains.sort()]));
 }
+
+type BlockedReader = () => Promise<{
+  readonly blocked: readonly BlockedEvaluation[];
+  readonly digest: string | undefined;
+}>;
 
 function defineOperation(
   scaler: Scaler,
-  blocked: readonly BlockedEvaluation[] | PortError,
+  readBlocked: BlockedReader,
 ): Work<CapacityItem, ScalePass, never> {
   const { record, journal, hints, clock, newId } = scaler.ports;
   return {
@@ -89,10 +110,7 @@ function defineOperation(
     put: (changed) => record.put(changed),
     open: async (leased) => new ScalePass(leased, scaler.ports),
     async run(pass) {
-      const end =
-        blocked instanceof PortError
-          ? blocked
-          : await run(pass, scaler, blocked).catch(asPortError);
+      const end = await run(pass, scaler, readBlocked).catch(asPortError);
       if (!(end instanceof PortError)) return end;
       pass.countRefusal(end);
       return {
@@ -117,7 +135,7 @@ const WATCHING = "Drover watches for jobs that Nomad can't place";
 async function run(
   pass: ScalePass,
   scaler: Scaler,
-  blocked: readonly BlockedEvaluation[],
+  readBlocked: BlockedReader,
 ): Promise<PassEnd<never>> {
   pass.begin("rebalance");
   const noteFailure = (error: unknown): void =>
@@ -125,15 +143,19 @@ async function run(
   // Skip the pass while rebalancing has nodes cordoned: the cordons would look like a lack of capacity.
   if ((await uncordon(pass).catch(noteFailure)) === false)
     return { step: "watch", result: again(1, WATCHING) };
+  const { blocked, digest } = await readBlocked();
   const survey = markFailedReturns(pass, await readSurvey(scaler, pass.record, blocked));
   const managed = survey.nodeGroups.filter(({ config }) => config.capacity);
   for (const { memory } of survey.nodeGroups) memory.would = undefined;
   const growth = planGrowth(await addFailedScalings(survey, scaler));
-  reportJobs(pass, growth.jobs);
-  const surveyGap = managed.length > 0 ? await describeSurveyGap(survey, scaler) : undefined;
+  const jobs = await advanceWaits(growth.jobs, survey, scaler.ports);
+  reportJobs(pass, jobs);
+  const hidden = managed.length > 0 ? await scaler.ports.nomad.hiddenNamespaces() : undefined;
+  const tokenGap = hidden && `the Nomad token lacks read-job in ${hidden}`;
   pass.begin("grow");
   const scaleUps = growth.scaleUps.filter(({ nodeGroup }) => nodeGroup.config.capacity);
-  for (const scaleUp of scaleUps) await resize(pass, scaleUp, !surveyGap);
+  for (const scaleUp of scaleUps)
+    await resize(pass, scaleUp, !(tokenGap ?? describeQueueGap(survey, scaleUp.nodeGroup)));
   pass.begin("shrink");
   // A failure of these reads must not end the pass, since the record has to keep the scale-ups made above.
   const shrinkReads = await reserving(RESERVED_SECONDS, () =>
@@ -146,8 +168,13 @@ async function run(
           shrinkReads.message,
           { ...survey, outdated: new Set(), restarts: [], inventory: new Map() },
         ]
-      : [surveyGap, shrinkReads];
-  const { unneeded, kept, restarted } = await scaleIn(pass, scaleUps, noShrinkReason, shrinkSurvey);
+      : [tokenGap, shrinkReads];
+  const { unneeded, kept, restarted } = await scaleIn(
+    pass,
+    scaleUps,
+    (nodeGroup) => noShrinkReason ?? describeQueueGap(survey, nodeGroup),
+    shrinkSurvey,
+  );
   pass.begin("suspend AZRebalance");
   for (const nodeGroup of managed) {
     if (suspendsZoneRebalancing(scaler.config, nodeGroup.config))
@@ -156,10 +183,10 @@ async function run(
   pass.record = {
     ...pass.record,
     checkedAt: survey.now,
-    evaluations: digestOf(blocked),
-    jobs: growth.jobs,
+    evaluations: digest,
+    jobs,
     drains: growth.drains.length > 0 ? growth.drains : undefined,
-    moreJobs: survey.moreJobs,
+    moreJobs: survey.unexamined.length,
     groups: survey.nodeGroups.flatMap(({ config, memory }) =>
       config.capacity ||
       config.disruption.rebalance ||
@@ -185,35 +212,43 @@ async function run(
   return {
     step: "watch",
     result: again(
-      isMoving(pass) || isReturning(pass) ? 1 : nextPassDelaySeconds(growth, unneeded, survey.now),
+      isMoving(pass) || isReturning(pass)
+        ? 1
+        : nextPassDelaySeconds(growth, unneeded, survey, blocked),
       why,
     ),
   };
 }
 
-/** Why the survey may lack jobs that wait for capacity. No pool may shrink then. */
-async function describeSurveyGap(
-  { moreJobs }: Survey,
-  { ports }: Scaler,
-): Promise<string | undefined> {
-  if (moreJobs > 0) return "more jobs wait for capacity than Drover examines in one pass";
-  const hidden = await ports.nomad.hiddenNamespaces();
-  return hidden && `the Nomad token lacks read-job in ${hidden}`;
+/** Why the survey may lack jobs that wait for the group's capacity. The group may not shrink then. */
+function describeQueueGap({ unexamined }: Survey, { config }: NodeGroup): string | undefined {
+  return unexamined.some((each) => waitsIn(config.join.nodePool, each))
+    ? "more jobs wait for capacity than Drover examines in one pass"
+    : undefined;
 }
 
-/** The delay before the next pass is due. While nodes are being added or removed, every check runs a pass. */
+/**
+ * The delay before the next pass is due. While nodes are being added or removed, every check runs a pass. Beside a long queue, which
+ * each pass downloads, nodes that are added only for batch runs are no such reason.
+ */
 function nextPassDelaySeconds(
   { scaleUps }: Growth,
   unneeded: readonly Candidate[],
-  now: Date,
+  { now, queue, drains }: Survey,
+  blocked: readonly BlockedEvaluation[],
 ): number {
+  const isUrgent =
+    !isLongQueue(blocked) ||
+    queue.some(({ evaluation }) => !evaluation?.isBatch) ||
+    drains.some(({ record }) => statusOf(record).needsCapacity);
   const isGrowing = scaleUps.some(
     ({ nodeGroup, added, isWanted }) =>
       nodeGroup.mode === "act" &&
       isWanted &&
       (added + nodeGroup.coming > 0 || nodeGroup.desiredCapacity < nodeGroup.maxSize),
   );
-  if (isGrowing || scaleUps.some(({ nodeGroup }) => nodeGroup.memory.protection)) return 1;
+  if ((isGrowing && isUrgent) || scaleUps.some(({ nodeGroup }) => nodeGroup.memory.protection))
+    return 1;
   const acting = unneeded.filter(({ nodeGroup }) => nodeGroup.mode === "act");
   const waits = acting.map((each) => secondsBetween(now, dueAt(each)));
   return Math.max(1, Math.min(PASS_SECONDS, ...waits));

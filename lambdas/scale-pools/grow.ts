@@ -23,7 +23,7 @@ import { hasCsiVolumes, ZONE } from "../../core/disruption/volumes.ts";
 import { statusOf } from "../../core/nodes/status.ts";
 import { isEmpty, NOT_JOINING, type NodeGroup } from "./node-group.ts";
 import { missingNodes } from "./spare.ts";
-import { type Drain, familyOf, type Queued, type Survey } from "./survey.ts";
+import { type Drain, familyOf, isEntryOf, type Queued, type Survey } from "./survey.ts";
 
 /** The scale-up of one group for the waiting allocations. */
 export interface ScaleUp {
@@ -200,9 +200,7 @@ function waitingJobOf(
   failure: Failure | undefined,
   { before, nodeGroups, now }: Survey,
 ): WaitingJob {
-  const known = before.jobs.find(
-    (each) => familyOf(each) === familyOf(group) && each.taskGroup === group.name,
-  );
+  const known = before.jobs.find((each) => isEntryOf(each, group));
   const isSame = known?.version === version && count >= known.count;
   const same = isSame && !(group.hasOtherResources && isRetryDue(known, now)) ? known : undefined;
   // A change of the group's launch settings drops its template. The refusal goes with it, since new nodes may differ.

@@ -3,6 +3,7 @@ import type { ClusterReader } from "../../core/cluster/picture.ts";
 import type { LaunchTemplates } from "../../core/cluster/ports/aws.ts";
 import type { Nomad } from "../../core/cluster/ports/cluster.ts";
 import type { Ports, RestartLog } from "../../core/cluster/ports/index.ts";
+import type { GroupRef } from "../../core/cluster/services.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
 import type { GroupName, NodeId } from "../../core/contracts/ids.ts";
 import type { CapacityItem } from "../../core/contracts/stored/capacity.ts";
@@ -35,8 +36,8 @@ export interface ScalePorts
   readonly restarts: Pick<RestartLog, "recent">;
   readonly record: Records<"capacity", CapacityItem>;
   readonly journal: { write(lines: readonly Line[]): Promise<void> };
-  /** The unfinished records of these nodes: those on which a flow is working. */
-  readOperations(ids: ReadonlySet<NodeId>): Promise<NodeRecord[]>;
+  /** The unfinished records of these nodes: those on which a flow is working. @default all nodes */
+  readOperations(ids?: ReadonlySet<NodeId>): Promise<NodeRecord[]>;
   /** The failed scalings that lack capacity, as the sweep has stored them. */
   failedScalings(): Promise<readonly FailedScaling[]>;
   /** The names of the groups with a roll in progress. */
@@ -46,6 +47,7 @@ export interface ScalePorts
 }
 
 /** What scale-pools reads of Nomad. */
-export interface PoolsNomad
-  extends ClusterReader,
-    Pick<Nomad, "allocations" | "hiddenNamespaces"> {}
+export interface PoolsNomad extends ClusterReader, Pick<Nomad, "allocations" | "hiddenNamespaces"> {
+  /** When Nomad last placed a run of the task group; undefined if it keeps none. */
+  lastPlacedAt(group: GroupRef): Promise<Date | undefined>;
+}

@@ -11,16 +11,16 @@ import type { ShrinkSurvey, Survey } from "./survey.ts";
 /**
  * Asks drain-client to remove the nodes that are due, and says in the journal why the others stay.
  * @param scaleUps one for each group with `capacity`.
- * @param incomplete why the survey may be incomplete. If it is set, no group shrinks.
+ * @param gapOf why the survey may be incomplete for a group, which then does not shrink.
  */
 export async function scaleIn(
   pass: ScalePass,
   scaleUps: readonly ScaleUp[],
-  incomplete: string | undefined,
+  gapOf: (nodeGroup: NodeGroup) => string | undefined,
   survey: ShrinkSurvey,
 ): Promise<Pick<Shrinking, "unneeded" | "kept"> & Pick<CapacityItem, "restarted">> {
   const blockedGroups = new Map(
-    scaleUps.map((each) => [each.nodeGroup, incomplete ?? whyShrinkingIsBlocked(each)]),
+    scaleUps.map((each) => [each.nodeGroup, gapOf(each.nodeGroup) ?? whyShrinkingIsBlocked(each)]),
   );
   const shrinkable = [...blockedGroups].flatMap(([nodeGroup, why]) => (why ? [] : nodeGroup));
   const plan = planShrinking(shrinkable, survey);

@@ -10,12 +10,13 @@ import { expandEntries } from "../../core/contracts/config/group-names.ts";
 import { sharingSites } from "../../core/contracts/config/groups.ts";
 import { NodeId } from "../../core/contracts/ids.ts";
 import { isLaunching } from "../../core/contracts/lifecycle.ts";
-import type { CapacityItem, Restart } from "../../core/contracts/stored/capacity.ts";
+import type { CapacityItem, Restart, WaitingJob } from "../../core/contracts/stored/capacity.ts";
 import type { Inventory } from "../../core/contracts/stored/local-data.ts";
 import type { NodeRecord } from "../../core/nodes/record.ts";
 import { statusOf } from "../../core/nodes/status.ts";
 import { type NodeGroup, nodeGroupOf } from "./node-group.ts";
 import type { PoolsNomad, ScalePorts, Scaler } from "./ports.ts";
+import { inFairOrder } from "./queue-order.ts";
 import { readSites, type SharingSite } from "./sites.ts";
 
 /** The state of the groups, nodes and waiting jobs, from which a pass makes its decisions. */
@@ -24,8 +25,8 @@ export interface Survey {
   /** What the last pass has stored. */
   readonly before: CapacityItem;
   readonly queue: readonly Queued[];
-  /** How many jobs wait besides those in the queue. */
-  readonly moreJobs: number;
+  /** An evaluation of each job that waits besides those in the queue. */
+  readonly unexamined: readonly BlockedEvaluation[];
   /** In the order of the configuration. */
   readonly nodeGroups: readonly NodeGroup[];
   readonly sites: readonly SharingSite[];
@@ -80,7 +81,14 @@ export async function readSurvey(
 ): Promise<Survey> {
   const { nomad } = ports;
   const now = ports.clock.now();
-  const families = [...Map.groupBy(blocked, familyOf).values()];
+  const families = inFairOrder(
+    [...Map.groupBy(blocked, familyOf).values()].map(
+      (all): Family => ({
+        evaluation: all[0] as BlockedEvaluation,
+        runs: new Set(all.map(({ jobId }) => jobId)).size,
+      }),
+    ),
+  );
   const examined = families.slice(0, MAX_JOBS);
   const managedPools = [
     ...config.groups.filter(({ capacity, disruption }) => capacity || disruption.rebalance),
@@ -107,11 +115,12 @@ export async function readSurvey(
     return (isInDrain || isBlocked) && node ? { record, node } : [];
   });
   const leaving = drains.map(({ node }) => node);
-  const waiting = examined.flatMap(([first]) => first ?? []);
+  const waiting = examined.map(({ evaluation }) => evaluation);
   const jobOf = await nomad.jobs([...waiting, ...servicesOn(leaving)]);
-  const unread = waiting.filter((each) => jobOf(each) === "unread").length;
-  const queue = (await Promise.all(examined.map((each) => readQueued(each, jobOf, nomad)))).flat();
-  const moreJobs = families.length - examined.length + unread + queue.splice(MAX_JOBS).length;
+  const unread = examined.filter(({ evaluation }) => jobOf(evaluation) === "unread");
+  const queued = await Promise.all(examined.map((each) => readQueued(each, jobOf, nomad)));
+  const queue = inFairOrder(queued.flat());
+  const left = [...families.slice(MAX_JOBS), ...unread, ...queue.splice(MAX_JOBS)];
 
   const modeOf = await ports.control.modes();
   const nodeGroups = expandEntries(
@@ -130,7 +139,7 @@ export async function readSurvey(
     now,
     before,
     queue,
-    moreJobs,
+    unexamined: left.map(({ evaluation }) => evaluation),
     nodeGroups,
     sites,
     nodes,
@@ -195,19 +204,20 @@ export function taskGroupsIn(jobOf: JobLookup): Survey["taskGroupOf"] {
   };
 }
 
-/**
- * @param family the blocked evaluations of one job, or of all child jobs (runs) of a periodic or parameterized job. All
- * runs are assumed to need the same as the oldest.
- */
+/** A waiting job, or the waiting child jobs (runs) of a periodic or parameterized job. */
+interface Family {
+  /** That of the oldest run. All runs are assumed to need the same. */
+  readonly evaluation: BlockedEvaluation;
+  readonly runs: number;
+}
+
 async function readQueued(
-  family: readonly BlockedEvaluation[],
+  { evaluation, runs }: Family,
   jobOf: JobLookup,
   nomad: PoolsNomad,
-): Promise<Queued[]> {
-  const [evaluation] = family;
-  const job = evaluation && jobOf(evaluation);
-  if (!evaluation || typeof job !== "object") return [];
-  const runs = new Set(family.map(({ jobId }) => jobId)).size;
+): Promise<Required<Queued>[]> {
+  const job = jobOf(evaluation);
+  if (typeof job !== "object") return [];
   const queued = await nomad.queued(evaluation);
   return job.groups.flatMap((group) => {
     const others = evaluation.failures.has(group.name) ? (runs - 1) * group.count : 0;
@@ -237,4 +247,9 @@ export function familyOf({
   jobId,
 }: Pick<RunningAllocation, "namespace" | "jobId">): string {
   return `${namespace} ${parentOf(jobId)}`;
+}
+
+/** Whether the record's entry is about this task group, or about another run of it. */
+export function isEntryOf(job: WaitingJob, group: TaskGroup): boolean {
+  return familyOf(job) === familyOf(group) && job.taskGroup === group.name;
 }

@@ -3,16 +3,22 @@ import { policiesOf } from "../../core/contracts/config/groups.ts";
 import type { InstanceId } from "../../core/contracts/ids.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { findingsOf } from "../../core/health/conditions.ts";
-import { checkedOn, sampleCurrentChecks } from "../../core/health/node-checks.ts";
+import {
+  type CurrentChecks,
+  checkedOn,
+  sampleCurrentChecks,
+} from "../../core/health/node-checks.ts";
+import { mayProbe } from "../../core/health/probe.ts";
 import { type Signs, signsInNomad, signsOfChecks } from "../../core/health/signs.ts";
 import {
   jobsOf,
   PENDING_SECONDS,
   SYMPTOM_SECONDS,
+  type Symptom,
   symptomsOf,
 } from "../../core/health/symptoms.ts";
 import type { SweepPorts } from "./ports.ts";
-import { type Finding, inService, isReady, runs, type Survey } from "./survey.ts";
+import { type Finding, inService, isReady, type PlacedNode, runs, type Survey } from "./survey.ts";
 import { rotatingSlice, type TryCall } from "./sweeper.ts";
 
 /** The health signals that one source reports for an instance. */
@@ -114,28 +120,59 @@ export async function findFailingTasks(
       nomad.failedOrPending(),
       sampleCurrentChecks(ports, replicas),
     ]);
-    const troubled = [
-      ...unsettled.filter(({ clientStatus, createdAt, changedAt }) =>
+    const { failedRuns = [], others = [] } = Object.groupBy(
+      unsettled.filter(({ clientStatus, createdAt, changedAt }) =>
         clientStatus === "failed"
           ? secondsBetween(changedAt, now) < SYMPTOM_SECONDS
           : secondsBetween(createdAt, now) >= PENDING_SECONDS,
       ),
-      ...checks.filter((each) => each.checks.kind === "failing"),
-    ];
-    const ids = new Set(troubled.map(({ nodeId }) => nodeId));
-    const examined = rotatingSlice(
-      nodes.filter(({ id }) => ids.has(id)),
-      MAX_EXAMINED,
-      now,
+      ({ isBatch, clientStatus }) =>
+        isBatch && clientStatus === "failed" ? "failedRuns" : "others",
     );
-    const outcomes = await nomad.outcomesOn(examined.map(({ id }) => id));
-    return examined.flatMap(({ id, instanceId }) => {
-      const nodeOutcomes = outcomes.filter(({ nodeId }) => nodeId === id);
-      const jobs = jobsOf(symptomsOf(nodeOutcomes, checks, now));
+    // Builds fail on most nodes of a busy pool. Those nodes take turns among themselves, so that they delay no other node.
+    const failing = checks.filter((each) => each.checks.kind === "failing");
+    const examined = [[...others, ...failing], failedRuns].flatMap((troubled) => {
+      const ids = new Set(troubled.map(({ nodeId }) => nodeId));
+      return rotatingSlice(
+        nodes.filter(({ id }) => ids.has(id)),
+        MAX_EXAMINED,
+        now,
+      );
+    });
+    const suspects = await readSymptoms([...new Set(examined)], checks, survey, ports);
+    return [...suspects].flatMap(([{ instanceId }, symptoms]) => {
+      const jobs = jobsOf(symptoms);
       if (jobs.length === 0) return [];
       const found = unhealthy(survey, [instanceId, { tasks: "suspect", failingJobs: jobs }]);
       return found.map((each) => ({ ...each, jobs }));
     });
   });
   return findings ?? [];
+}
+
+/** Reads whether a node has a probe only where that matters. */
+async function readSymptoms(
+  nodes: readonly PlacedNode[],
+  checks: readonly CurrentChecks[],
+  survey: Survey,
+  { nomad, clock }: Pick<SweepPorts, "nomad" | "clock">,
+): Promise<Map<PlacedNode, Symptom[]>> {
+  type Lookup = (node: PlacedNode, canProbe: boolean) => Symptom[];
+  const read = async (some: readonly PlacedNode[]): Promise<Lookup> => {
+    const outcomes = await nomad.outcomesOn(some.map(({ id }) => id));
+    const byNode = Map.groupBy(outcomes, ({ nodeId }) => nodeId);
+    return ({ id }, canProbe) => symptomsOf(byNode.get(id) ?? [], checks, clock.now(), canProbe);
+  };
+  const first = await read(nodes);
+  const withExits = nodes.filter((node) => first(node, true).length > first(node, false).length);
+  const details = await Promise.all(withExits.map(({ id }) => nomad.node(id)));
+  const withProbe = withExits.filter(({ instanceId }, index) => {
+    const policies = policiesOf(survey.config, inService(survey, instanceId)?.group);
+    return details[index] && mayProbe(policies, details[index]);
+  });
+  // The other nodes' runs may have kept the successes of these nodes out of the sample.
+  const second = await read(withProbe);
+  return new Map(
+    nodes.map((node) => [node, withProbe.includes(node) ? second(node, true) : first(node, false)]),
+  );
 }

@@ -98,6 +98,7 @@ export interface FailedDeployment extends JobRef {
  */
 export interface UnsettledAllocation {
   readonly nodeId: string;
+  readonly isBatch: boolean;
   readonly clientStatus: "failed" | "pending";
   readonly createdAt: Date;
   readonly changedAt: Date;
@@ -131,7 +132,7 @@ export interface SweepNomadClient
   /** Whether any node that is not down is on this instance, by its attributes, metadata, name or host. */
   hasNodeOn(id: InstanceId, hostNames: readonly string[]): Promise<boolean>;
   serviceAllocations(): Promise<ServiceAllocations>;
-  /** The allocations of all kinds of jobs that have failed or are pending. Probes are left out. */
+  /** The allocations that have failed or are pending, but of failed batch runs only the newest. Probes are left out. */
   failedOrPending(): Promise<UnsettledAllocation[]>;
   servers(): Promise<NomadServer[]>;
   /** Fails if Drover's token may not drain nodes. It changes nothing. */

@@ -11,6 +11,8 @@ const FIELDS: Fields<ModelAllocation> = {
   ID: ({ id }) => id,
   JobID: ({ job }) => job.id,
   Name: allocationName,
+  Namespace: ({ job }) => job.namespace,
+  TaskGroup: ({ job }) => job.group,
   NodeID: ({ nodeId }) => nodeId,
   "Job.Type": ({ job }) => job.type,
 };
@@ -25,7 +27,11 @@ export function listAllocations(call: Call): Reply {
     const isAsked = namespace === "*" || namespace === job.namespace;
     return isAsked && model.access.may(token, "read-job", job.namespace);
   });
-  const value = seen.map((each) => ({
+  // Only a list that begins with the newest is cut to its first page.
+  const page = query.has("reverse")
+    ? seen.reverse().slice(0, Number(query.get("per_page")) || undefined)
+    : seen;
+  const value = page.map((each) => ({
     ...stubJson(each),
     ModifyIndex: each.modifyIndex,
     ...(query.get("resources") === "true" && { AllocatedResources: resourcesJson(each.job) }),

@@ -59,13 +59,19 @@ export type Fields<Item> = Readonly<
 const COMPARISON = /^([\w.]+)(?:\["([^"]+)"\])? (==|matches|not matches) "([^"]*)"$/;
 
 /**
- * Makes a test out of the call's filter: comparisons with `and` and `or` between them, which is all of go-bexpr that
- * Drover uses.
+ * Makes a test out of the call's filter: comparisons with `and` and `or` between them, and at the end one group in
+ * parentheses. That is all of go-bexpr that Drover uses.
  * @throws {Refusal} 400 for anything else.
  */
 export function filterOf<Item>({ query }: Call, fields: Fields<Item>): (item: Item) => boolean {
   const filter = query.get("filter");
   if (!filter) return () => true;
+  const parts = /^(.*) and \((.*)\)$/.exec(filter)?.slice(1) ?? [filter];
+  const tests = parts.map((part) => anyOf(part, fields));
+  return (item) => tests.every((holds) => holds(item));
+}
+
+function anyOf<Item>(filter: string, fields: Fields<Item>): (item: Item) => boolean {
   const alternatives = filter
     .split(" or ")
     .map((each) => each.split(" and ").map((text) => comparison(text, fields)));

@@ -112,8 +112,12 @@ export function readEvaluations(call: Call): Reply {
 /** What the token may not see is left out. */
 export function listEvaluations(call: Call): Reply {
   const { model, query } = call;
-  const seen = visibleJobs(call);
-  if (query.get("status") !== "blocked")
+  const seen = visibleJobs(call).filter(
+    filterOf<ModelJob>(call, { Status: () => "blocked", Type: ({ type }) => type }),
+  );
+  if (query.has("status") && query.has("filter"))
+    throw new Refusal(400, "Filter expression cannot be used with other filter parameters");
+  if (query.get("status") !== "blocked" && !query.get("filter")?.startsWith('Status == "blocked"'))
     throw new Refusal(400, "the model keeps only blocked evaluations");
   return {
     value: seen.flatMap((job) =>

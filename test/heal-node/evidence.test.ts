@@ -74,6 +74,29 @@ it.each([
   expect(found[0]?.kind).toBe(symptom);
 });
 
+const BATCH = { jobType: "batch", deploymentHealth: undefined };
+const exits = (length) => Array.from({ length }, () => failed("ci", "n", 100, "crash", BATCH));
+const finished = (seconds) => running("ci", "n", seconds, { ...BATCH, state: "finished" });
+
+it.each([
+  ["an exit without a probe", exits(1), false, false],
+  ["a driver failure without a probe", [failed("ci", "n", 100, "driver", BATCH)], false, true],
+  ["an exit where nothing succeeds", exits(1), true, true],
+  ["nine exits after a success", [finished(0), ...exits(9)], true, false],
+  ["ten exits after a success", [finished(0), ...exits(10)], true, true],
+  ["ten exits before a success", [...exits(10), finished(200)], true, false],
+  ["an exit long after a success", [finished(-400), ...exits(1)], true, true],
+  ["an exit beside a new service", [running("web", "n", 0), ...exits(1)], true, false],
+  [
+    "an exit beside a system job",
+    [running("logs", "n", 0, { jobType: "system" }), ...exits(1)],
+    true,
+    true,
+  ],
+])("batch runs as a symptom: %s", (_what, outcomes, canProbe, isSymptom) => {
+  expect(symptomsOf(outcomes, [], NOW, canProbe).length > 0).toBe(isSymptom);
+});
+
 it.each([
   ["the same job", 0, ["api"], false],
   ["another job", 0, ["api", "web"], true],

@@ -51,6 +51,7 @@ function groupOf(name, nodes, change) {
 
 /**
  * @param cluster.nodes a list of jobs for each node, or an object with `jobs`.
+ * @param cluster.namesPools whether blocked evaluations name their node pool.
  * @param cluster.since for how many seconds the nodes have been unneeded, if they are. @default they are new
  */
 export async function onePass(cluster) {
@@ -88,7 +89,10 @@ export async function onePass(cluster) {
           ...each,
           revision: each.jobId,
           createdAt: NOW,
-          failures: new Map(),
+          isBatch: each.type === "batch",
+          failures: new Map(
+            cluster.namesPools ? [["g", { nodePool: each.nodePool, reason: "" }]] : [],
+          ),
         })),
       queued: async ({ count }) => new Map([["g", count]]),
       nodes: async () => nodes,

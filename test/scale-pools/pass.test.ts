@@ -241,3 +241,55 @@ test.each([
   };
   expect((await onePass({ nodes: [[job("web")]], work })).sizes).toEqual(sizes);
 });
+
+const many = (length, name, options) =>
+  Array.from({ length }, (_, n) => job(`${name}-${n}`, { Count: 1, ...options }));
+
+test.each([
+  ["another pool", "other", true, [0]],
+  ["its own pool", "default", true, []],
+  ["a pool that Nomad does not name", "other", false, []],
+])(
+  "shrinking beside more jobs than a pass examines, in %s",
+  async (_, NodePool, namesPools, asked) => {
+    const queue = many(220, "build", { type: "batch", NodePool, memory: 9_000 });
+    const pass = await onePass({ nodes: [[]], since: 900, waiting: queue, namesPools });
+    expect([pass.record.moreJobs, pass.asked]).toEqual([20, asked]);
+  },
+);
+
+test.each([
+  ["service", 150, "batch", "other"],
+  ["service", 150, "batch", "default"],
+  ["batch", 100, "batch", "other"],
+  ["batch", 10, "service", "other"],
+])(
+  "%s jobs (%i) are examined behind a queue of %s jobs in pool %s",
+  async (type, count, ahead, NodePool) => {
+    const queue = [...many(220, "old", { type: ahead, NodePool }), ...many(count, "new", { type })];
+    const { record } = await onePass({ nodes: [full], waiting: queue, namesPools: true });
+    expect(record.jobs.filter(({ jobId }) => jobId.startsWith("new"))).toHaveLength(count);
+  },
+);
+
+test.each([
+  [500, [], 1],
+  [501, [], 60],
+  [501, waiting, 1],
+])("the pause while a pool grows for %i runs (case %#)", async (runs, services, seconds) => {
+  const queue = [...many(runs, "ci/dispatch", { type: "batch" }), ...services];
+  expect(pauseOf(await onePass({ nodes: [full], waiting: queue }))).toBe(seconds);
+});
+
+test("no pool grows for a long queue that has emptied since it was read", async () => {
+  const queue = many(501, "ci/dispatch", { type: "batch" });
+  const stale = queue.map((each) => ({
+    ...each,
+    isBatch: true,
+    createdAt: NOW,
+    failures: new Map(),
+  }));
+  const nomad = { blocked: async (batch) => (batch === "recent" ? stale : []) };
+  const pass = await onePass({ kind: "capacity-check", nodes: [full], waiting: queue, nomad });
+  expect([pass.record.checkedAt, pass.sizes]).toEqual([NOW, []]);
+});

@@ -6,6 +6,7 @@ import type {
   Failure,
   RunningAllocation,
 } from "../../cluster/picture.ts";
+import { isLongQueue } from "../../cluster/picture.ts";
 import type { ListedNode, Nomad } from "../../cluster/ports/cluster.ts";
 import type { Host } from "../../cluster/ports/hosts.ts";
 import type { Job, Workloads } from "../../cluster/ports/workloads.ts";
@@ -25,6 +26,9 @@ import { createVolumeReader } from "./volumes.ts";
 const IS_RUNNING = 'ClientStatus matches "^(pending|running)$"';
 /** Batch allocations matter only for the capacity that they use. */
 export const SERVICES_AND_RUNNING = `Job.Type matches "^(service|system)$" or ${IS_RUNNING}`;
+/** All other allocations. */
+export const ENDED_RUNS =
+  'Job.Type matches "batch$" and ClientStatus not matches "^(pending|running)$"';
 
 export interface AllocationIndexes {
   /** The Raft indexes of the allocations in `SERVICES_AND_RUNNING`. Costs no request if `nodes` has just listed them. */
@@ -106,18 +110,40 @@ export function createClusterReader(
       return readNodes(stubs, `NodeID ${matchesIds} and ${IS_RUNNING}`);
     },
     jobs: (refs) => readJobs(refs, lateAfter(seconds, now)),
-    async blocked() {
-      const query = { namespace: "*", status: "blocked" };
-      const all = await listAll(http, "/v1/evaluations", query, Evaluation);
-      // A probe is pinned to its node, so more capacity would not help it.
-      return all
-        .filter(({ jobId }) => !isProbeJob(jobId))
-        .sort((a, b) => a.createdAt.getTime() - b.createdAt.getTime());
-    },
+    blocked: createBlockedReader(http, now),
     async queued({ namespace, jobId }) {
       const call = { path: `${jobPath(jobId)}/summary`, query: { namespace } };
       return new Map((await http.read({ method: "GET", ...call }, Summary))?.value);
     },
+  };
+}
+
+/** Nomad refuses a filter together with the parameter `status`. */
+const BLOCKED_WITHOUT_BATCH = { filter: 'Status == "blocked" and Type not matches "batch$"' };
+const LONG_QUEUE_TTL_MILLISECONDS = 60_000;
+
+function createBlockedReader(http: ApiHttp, now: () => number): ClusterReader["blocked"] {
+  let queue: { readonly at: number; readonly runs: BlockedEvaluation[] } | undefined;
+
+  async function list(
+    query: Readonly<Record<string, string>>,
+    known: readonly BlockedEvaluation[] = [],
+  ): Promise<BlockedEvaluation[]> {
+    const listed = await listAll(http, "/v1/evaluations", { namespace: "*", ...query }, Evaluation);
+    // A probe is pinned to its node, so more capacity would not help it.
+    return [...known, ...listed.filter(({ jobId }) => !isProbeJob(jobId))].sort(
+      (a, b) => a.createdAt.getTime() - b.createdAt.getTime(),
+    );
+  }
+
+  return async (batch = "current") => {
+    if (batch === "none") return list(BLOCKED_WITHOUT_BATCH);
+    if (batch === "recent" && queue && now() - queue.at < LONG_QUEUE_TTL_MILLISECONDS)
+      return list(BLOCKED_WITHOUT_BATCH, queue.runs);
+    const all = await list({ status: "blocked" });
+    const runs = all.filter(({ isBatch }) => isBatch);
+    queue = isLongQueue(all) ? { at: now(), runs } : undefined;
+    return all;
   };
 }
 

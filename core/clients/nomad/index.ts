@@ -89,9 +89,8 @@ export function createNomad(options: NomadOptions): Nomad & { close(): void } {
       return waiting.map(({ namespace, jobId }) => `${namespace}/${jobId}`);
     },
     hasBlockedService: async (nodePool, since) =>
-      (await blocked()).some(
-        (each) =>
-          !each.isSystem && !each.isBatch && each.createdAt >= since && waitsIn(nodePool, each),
+      (await blocked("none")).some(
+        (each) => !each.isSystem && each.createdAt >= since && waitsIn(nodePool, each),
       ),
     servers,
     recentServers: cachedFor(RECENT_SECONDS, now, servers),

@@ -1,4 +1,5 @@
-import type * as z from "zod";
+import * as z from "zod";
+import type { GroupRef } from "../../cluster/services.ts";
 import { chunksOf } from "../aws/sdk.ts";
 import type { ApiHttp } from "../http/api.ts";
 import { listPages } from "./nodes.ts";
@@ -11,6 +12,18 @@ export async function listAll<Item extends z.ZodType>(
   item: Item,
 ): Promise<z.infer<Item>[]> {
   return (await Array.fromAsync(listPages(http, path, item, 1_000, query))).flat();
+}
+
+/** The newest allocations that match the query's filter, oldest first. Nomad ends its scan when it has found enough. */
+export async function listNewest<Item extends z.ZodType>(
+  http: ApiHttp,
+  count: number,
+  parameters: Readonly<Record<string, string>>,
+  item: Item,
+): Promise<z.infer<Item>[]> {
+  const query = { namespace: "*", ...parameters, reverse: "true", per_page: `${count}` };
+  const page = await http.read({ method: "GET", path: "/v1/allocations", query }, z.array(item));
+  return page?.value.reverse() ?? [];
 }
 
 export const READS_AT_ONCE = 25;
@@ -60,4 +73,16 @@ export function filtersFor(field: string, values: readonly string[], suffix = ""
     length += added;
   }
   return parts.map((patterns) => `${field} matches "^(${patterns.join("|")})${suffix}$"`);
+}
+
+/** The `suffix` with which a job's id also matches the jobs that it launches. */
+export const CHILD_JOBS = "(/(dispatch|periodic)-.*)?";
+
+/** A filter for the allocations of a task group, also in the jobs that its job launches. */
+export function filterForRuns({ namespace, jobId, group }: GroupRef): string {
+  return [
+    ...filtersFor("JobID", [jobId], CHILD_JOBS),
+    ...filtersFor("Namespace", [namespace]),
+    ...filtersFor("TaskGroup", [group]),
+  ].join(" and ");
 }

@@ -136,7 +136,7 @@ async function findJobs(
   };
   const placed = new Map<string, RunningAllocation[]>();
   const [evaluations, others, deployments] = await Promise.all([
-    reader.blocked(),
+    reader.blocked("none"),
     listJobs(http, UNLISTED_JOBS_FILTER),
     listAll(http, "/v1/deployments", { namespace: "*" }, Deployment),
   ]);
@@ -146,9 +146,7 @@ async function findJobs(
     if (!placed.has(status.nodeId)) placed.set(status.nodeId, []);
     placed.get(status.nodeId)?.push(running);
   }
-  for (const each of evaluations) {
-    if (!each.isBatch) jobOf(each.namespace, each.jobId).evaluation = each;
-  }
+  for (const each of evaluations) jobOf(each.namespace, each.jobId).evaluation = each;
   for (const { namespace, jobId, type } of others) jobOf(namespace, jobId, type);
   for (const each of deployments.sort((a, b) => a.CreateIndex - b.CreateIndex)) {
     jobOf(each.Namespace, each.JobID).deployment = each;

@@ -11,31 +11,62 @@ import { oneLine } from "../../contracts/util/text.ts";
 import { secondsBetween } from "../../contracts/util/time.ts";
 import type { ApiHttp } from "../http/api.ts";
 import { verdictOf } from "./allocations.ts";
-import { filtersFor, listAll } from "./lists.ts";
+import { ENDED_RUNS, SERVICES_AND_RUNNING } from "./cluster.ts";
+import { CHILD_JOBS, filterForRuns, filtersFor, listAll, listNewest } from "./lists.ts";
 import { summarize, type TaskEvent, type TaskState, timeOf, WithTasks } from "./task-states.ts";
 
-/** Each call costs one filtered list of allocations. That needs `read-job`. */
+/** How many of the newest batch runs a sample has. */
+const SAMPLE_SIZE = 100;
+/** A sample also has this many successes and failures, if they exist, so that neither hides the other. */
+const MIN_OF_EACH = 25;
+
+/** Reads filtered lists of allocations. That needs `read-job`. */
 export function createTaskOutcomes(http: ApiHttp): TaskOutcomes {
-  async function list(filters: readonly string[]): Promise<TaskOutcome[]> {
-    const pages = filters.map((filter) =>
-      listAll(http, "/v1/allocations", { namespace: "*", filter }, WithTasks),
+  const list = (filter: string): Promise<WithTasks[]> =>
+    listAll(http, "/v1/allocations", { namespace: "*", filter }, WithTasks);
+
+  async function sample(filter: string): Promise<WithTasks[]> {
+    const newest = await listNewest(http, SAMPLE_SIZE, { filter }, WithTasks);
+    if (newest.length < SAMPLE_SIZE) return newest;
+    const more = RESULTS.filter(({ has }) => newest.filter(has).length < MIN_OF_EACH).map(
+      (result) =>
+        listNewest(http, MIN_OF_EACH, { filter: `${filter} and ${result.filter}` }, WithTasks),
     );
-    return (await Promise.all(pages))
-      .flat()
-      .filter(({ JobID }) => !isProbeJob(JobID))
-      .map(outcomeOf);
+    return [...(await Promise.all(more)).flat(), ...newest];
   }
+
   return {
-    outcomesOn: (nodes) => list(filtersFor("NodeID", nodes)),
-    outcomesOf: (jobs) =>
-      list(
-        filtersFor(
-          "JobID",
-          jobs.map(({ jobId }) => jobId),
-          "(/(dispatch|periodic)-.*)?",
+    outcomesOn: (nodes) =>
+      outcomesIn(
+        filtersFor("NodeID", nodes).flatMap((onNodes) => [
+          list(`${onNodes} and (${SERVICES_AND_RUNNING})`),
+          sample(`${onNodes} and ${ENDED_RUNS}`),
+        ]),
+      ),
+    outcomesOf(jobs) {
+      const ids = jobs.map(({ jobId }) => jobId);
+      return outcomesIn(filtersFor("JobID", ids, CHILD_JOBS).map(list));
+    },
+    sampleRuns: (group, nodes) =>
+      outcomesIn(
+        ["matches", "not matches"].map((operator) =>
+          sample(`${filterForRuns(group)} and NodeID ${operator} "^(${nodes.join("|")})$"`),
         ),
       ),
   };
+}
+
+const RESULTS: readonly { readonly filter: string; has(run: WithTasks): boolean }[] = [
+  { filter: 'ClientStatus == "failed"', has: (run) => run.ClientStatus === "failed" },
+  {
+    filter: 'ClientStatus == "complete" and DesiredStatus == "run"',
+    has: (run) => stateOf(run) === "finished",
+  },
+];
+
+async function outcomesIn(lists: readonly Promise<WithTasks[]>[]): Promise<TaskOutcome[]> {
+  const byId = new Map((await Promise.all(lists)).flat().map((body) => [body.ID, body]));
+  return [...byId.values()].filter(({ JobID }) => !isProbeJob(JobID)).map(outcomeOf);
 }
 
 export function outcomeOf(body: WithTasks): TaskOutcome {

@@ -58,7 +58,13 @@ export interface TaskOutcome extends JobRef, Judged {
 
 /** Reads allocations with their task events, including terminal allocations that Nomad still keeps. Probes are left out. */
 export interface TaskOutcomes {
+  /** Of the batch runs that have ended, only a sample of the newest is read. */
   outcomesOn(nodes: readonly NomadNodeId[]): Promise<TaskOutcome[]>;
   /** A periodic or parameterized job stands for the jobs that it launches. */
   outcomesOf(jobs: readonly JobRef[]): Promise<TaskOutcome[]>;
+  /** Two samples of a batch task group's newest runs: one from these few nodes, and one from all others. */
+  sampleRuns(
+    group: JobRef & Pick<TaskOutcome, "group">,
+    nodes: readonly NomadNodeId[],
+  ): Promise<TaskOutcome[]>;
 }

@@ -1,5 +1,5 @@
 import { openApi } from "../../../core/clients/http/api.ts";
-import { createClusterReader } from "../../../core/clients/nomad/cluster.ts";
+import { createClusterCache, createClusterReader } from "../../../core/clients/nomad/cluster.ts";
 import { Placed } from "../../../core/clients/nomad/hosts.ts";
 import { createNomad, NOMAD, type NomadOptions } from "../../../core/clients/nomad/index.ts";
 import { listAll } from "../../../core/clients/nomad/lists.ts";
@@ -11,12 +11,11 @@ export function createRollNomad(options: NomadOptions): RollNomad {
   const { http } = openApi(NOMAD, options, { ...(region && { query: { region } }) });
   return {
     ...createNomad(options),
-    blocked: createClusterReader(http).blocked,
+    blocked: createClusterReader(http, createClusterCache(options.now)).blocked,
     async servicesByNode(ids) {
-      const filter = `NodeID matches "^(${ids.map((id) => id.slice(0, 8)).join("|")})"`;
+      const filter = `NodeID matches "^(${ids.map((id) => id.slice(0, 8)).join("|")})" and Job.Type == "service"`;
       const query = { namespace: "*", task_states: "false", filter };
-      const all = await listAll(http, "/v1/allocations", query, Placed);
-      const services = all.filter(({ JobType }) => JobType === "service");
+      const services = await listAll(http, "/v1/allocations", query, Placed);
       return new Map(
         [...Map.groupBy(services, ({ NodeID }) => NodeID)].map(([id, allocations]) => [
           id,

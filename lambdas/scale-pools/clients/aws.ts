@@ -67,7 +67,7 @@ export function createTablePorts(
         UNFINISHED_PARTITIONS.map((each) => query(unfinishedPartitionKey, each, overdueIndex)),
       );
       const unfinishedIds = allReadable(IndexEntry, items.flat()).map(({ nodeId }) => nodeId);
-      const relevant = [...new Set(unfinishedIds)].filter((id) => ids.has(id));
+      const relevant = [...new Set(unfinishedIds)].filter((id) => ids?.has(id) ?? true);
       const records = [...(await readNodeRecords(client, table, relevant)).values()];
       return records.filter((each) => each !== "unreadable").filter(({ finished }) => !finished);
     },

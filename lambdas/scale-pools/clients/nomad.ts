@@ -1,9 +1,12 @@
+import * as z from "zod";
 import { openApi } from "../../../core/clients/http/api.ts";
 import { createNamespaceCheck } from "../../../core/clients/nomad/access.ts";
 import { createAllocations } from "../../../core/clients/nomad/allocations.ts";
 import { createClusterCache, createClusterReader } from "../../../core/clients/nomad/cluster.ts";
 import { NOMAD, type NomadOptions } from "../../../core/clients/nomad/index.ts";
+import { filterForRuns, listNewest } from "../../../core/clients/nomad/lists.ts";
 import { createServiceLister, type ServiceLister } from "../../../core/clients/nomad/services.ts";
+import { timeOf } from "../../../core/clients/nomad/task-states.ts";
 import { createCheckSampler } from "../../../core/services/sampling.ts";
 import type { PoolsNomad } from "../ports.ts";
 
@@ -27,6 +30,11 @@ export function createPoolsNomad(
   return {
     ...reader,
     allocations: createAllocations(http, now),
+    async lastPlacedAt(group) {
+      const query = { filter: filterForRuns(group), task_states: "false" };
+      const [newest] = await listNewest(http, 1, query, z.object({ CreateTime: z.number() }));
+      return newest && timeOf(newest.CreateTime);
+    },
     services: createServiceLister(http, reader, createCheckSampler(now, MAX_RECHECKS)),
   };
 }

@@ -14,11 +14,11 @@ import { listServiceChecks } from "../../../core/clients/consul/service-checks.t
 import { openApi } from "../../../core/clients/http/api.ts";
 import { mayScale } from "../../../core/clients/nomad/access.ts";
 import { createServiceAllocations } from "../../../core/clients/nomad/allocations.ts";
-import { createClusterReader } from "../../../core/clients/nomad/cluster.ts";
+import { createClusterReader, SERVICES_AND_RUNNING } from "../../../core/clients/nomad/cluster.ts";
 import { readDisk } from "../../../core/clients/nomad/disk.ts";
 import { readVersions } from "../../../core/clients/nomad/failed-deployments.ts";
 import { NOMAD, type NomadOptions, readServers } from "../../../core/clients/nomad/index.ts";
-import { listAll } from "../../../core/clients/nomad/lists.ts";
+import { listAll, listNewest } from "../../../core/clients/nomad/lists.ts";
 import {
   allNodes,
   createFindNodes,
@@ -36,13 +36,12 @@ import { jobKey } from "../../../core/cluster/services.ts";
 import { isProbeJob } from "../../../core/contracts/probe.ts";
 import type { SweepConsulClient, SweepNomadClient } from "../ports.ts";
 
-const FAILED_OR_PENDING_QUERY = {
-  namespace: "*",
-  filter: 'ClientStatus == "failed" or ClientStatus == "pending"',
-  task_states: "false",
-};
+const FAILED_OR_PENDING = 'ClientStatus matches "^(failed|pending)$"';
+/** A busy cluster keeps thousands of failed batch runs. */
+const MAX_FAILED_RUNS = 500;
 const FailedOrPendingAllocation = z.object({
   JobID: z.string(),
+  JobType: z.string(),
   NodeID: z.string(),
   ClientStatus: z.enum(["failed", "pending"]),
   CreateTime: z.number(),
@@ -103,16 +102,18 @@ export function createSweepNomadClient(
     ...createSystemJobs(http, workloads),
     ...createTaskOutcomes(http),
     async failedOrPending() {
-      const all = await listAll(
-        http,
-        "/v1/allocations",
-        FAILED_OR_PENDING_QUERY,
-        FailedOrPendingAllocation,
-      );
-      return all
+      const query = { namespace: "*", task_states: "false", filter: FAILED_OR_PENDING };
+      const newest = await listNewest(http, MAX_FAILED_RUNS, query, FailedOrPendingAllocation);
+      const filter = `${FAILED_OR_PENDING} and (${SERVICES_AND_RUNNING})`;
+      const others =
+        newest.length < MAX_FAILED_RUNS
+          ? []
+          : await listAll(http, "/v1/allocations", { ...query, filter }, FailedOrPendingAllocation);
+      return [...newest, ...others]
         .filter(({ JobID }) => !isProbeJob(JobID))
         .map((body) => ({
           nodeId: body.NodeID,
+          isBatch: body.JobType.endsWith("batch"),
           clientStatus: body.ClientStatus,
           createdAt: timeOf(body.CreateTime),
           changedAt: timeOf(body.ModifyTime),

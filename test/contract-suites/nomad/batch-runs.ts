@@ -1,5 +1,6 @@
 import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
-import { allocationsOf, type Cluster } from "./clusters.ts";
+import { createPoolsNomad } from "../../../lambdas/scale-pools/clients/nomad.ts";
+import { allocationsOf, type Cluster, operator } from "./clusters.ts";
 import { jobsIn, NO_DEADLINE, runOn } from "./jobs.ts";
 
 /** What becomes of a batch run that is stopped, by Nomad's release. */
@@ -20,7 +21,7 @@ const RERUNS = {
 
 const AT_ONCE = { ...NO_DEADLINE, deadlineNanoseconds: -1 };
 
-/** The part of the contract in which Nomad's releases differ. */
+/** What Drover relies on for batch runs. Nomad's releases differ in this part of the contract. */
 export function batchRunsContract(
   name: string,
   release: keyof typeof RERUNS,
@@ -71,6 +72,39 @@ export function batchRunsContract(
         expect((await read()).nextId !== undefined).toBe(expected === "placed");
       },
     );
+
+    const scalersNomad = () =>
+      createPoolsNomad({ address: cluster.address, token: async () => cluster.managementToken });
+
+    test("runs can be listed by task group and node, and from the newest", async () => {
+      const group = { namespace: "default", jobId: "contract-ci", group: "g" };
+      const { id: nodeId } = cluster.nodes[0];
+      const sample = () => nomad().sampleRuns(group, [nodeId]);
+      for (let count = 1; count <= 4; count++) {
+        const job = { id: `contract-ci/dispatch-${count}`, type: "batch", runsSeconds: 3 } as const;
+        await runOn(cluster, cluster.nodes[count % 2], [job]);
+        const runs = await sample();
+        expect(runs).toHaveLength(count);
+        const { createdAt } = runs.find(({ jobId }) => jobId === job.id);
+        expect(await scalersNomad().lastPlacedAt(group)).toEqual(createdAt);
+      }
+      await until(async () => (await sample()).every(({ state }) => state === "finished"));
+      const { run } = await startRun();
+      const onNode = (await nomad().outcomesOn([nodeId])).map(({ jobId }) => jobId);
+      expect(onNode).toContain(run.jobId);
+      expect(onNode.filter((id) => id.startsWith(group.jobId))).toHaveLength(2);
+      expect(await nomad().sampleRuns({ ...group, group: "other" }, [nodeId])).toEqual([]);
+    });
+
+    test("blocked evaluations can be listed without those of batch jobs", async () => {
+      for (const type of ["batch", "service"] as const)
+        await jobOf({ id: `contract-huge-${type}`, type, memoryMb: 9_000_000 }).register();
+      const { blocked } = scalersNomad();
+      await until(async () => (await blocked()).length === 2);
+      expect(await blocked("none")).toMatchObject([{ jobId: "contract-huge-service" }]);
+      const both = `status=blocked&filter=${encodeURIComponent('Type == "batch"')}`;
+      await expect(operator(cluster, "GET", `/v1/evaluations?${both}`)).rejects.toThrow("400");
+    });
 
     test("a lost run is replaced, also if a drain's deadline has stopped it before", async () => {
       const { node, spare, copies, read } = await startRun();
