@@ -6,7 +6,7 @@ import type {
   DrainStrategy,
   NomadNode,
 } from "../../core/cluster/ports/cluster.ts";
-import { isLive, isRunning } from "../../core/cluster/services.ts";
+import { isLive, isRunning, mayRunAgain } from "../../core/cluster/services.ts";
 import type { DrainPolicy } from "../../core/contracts/config/index.ts";
 import { DRAIN_META_KEY, KEEP_INSTANCE_META_KEY } from "../../core/contracts/names.ts";
 import { listed } from "../../core/contracts/util/text.ts";
@@ -19,9 +19,9 @@ import {
   isDrainStartedByOperation,
   readAllocations,
 } from "../../core/nodes/node.ts";
-import type { Pass, StepResult } from "../../core/nodes/pass.ts";
+import type { Pass, Step, StepResult } from "../../core/nodes/pass.ts";
 import { readmit } from "./admit.ts";
-import { deferForRuns, firstStopAt, isDeferralOver, stopRunsBefore } from "./batch-runs.ts";
+import { deferForRuns, isDeferralOver, stopRuns } from "./batch-runs.ts";
 import {
   advance,
   type DrainPass,
@@ -58,6 +58,33 @@ function ownDeadline(pass: DrainPass): Date | undefined {
   if (otherNodes.length === 0 || node?.eligible) return undefined;
   return drainEndsAt(record.deadlineAt, drain.startedAt, policy, []);
 }
+
+/** How long before a drain's deadline its batch runs are stopped. */
+const LEAD_SECONDS = 10;
+/** The pause before a failed stop is repeated. */
+const RETRY_SECONDS = 2;
+
+/** Stops the batch runs if the deadline of Drover's drain is near. */
+async function stopRunsBefore(pass: Pass, node: NomadNode, forceAt: Date): Promise<void> {
+  if (secondsBetween(pass.now, forceAt) > LEAD_SECONDS) return;
+  await stopRuns(pass, (await readAllocations(pass, node.id)).filter(mayRunAgain));
+}
+
+/** When Drover has to begin with the allocations that this pass has read, if they are to stop at `forceAt`. */
+function firstStopAt({ allocations }: Pass, forceAt: Date): Date {
+  return allocations?.some(mayRunAgain) ? addSeconds(forceAt, -LEAD_SECONDS) : forceAt;
+}
+
+/** Brings the next pass forward to the stop of batch runs, since `pollSeconds` or a backoff can be longer than the lead. */
+export const wakeForBatchRuns: Step = {
+  name: "plan the stop of batch runs",
+  async run({ node, record, allocations, now }) {
+    const forceAt = node?.drain?.forceAt ?? record.progress.drain?.forceAt;
+    if (!forceAt || forceAt <= now || allocations?.some(mayRunAgain) === false) return next;
+    const seconds = Math.ceil(secondsBetween(now, forceAt)) - LEAD_SECONDS;
+    return again(Math.max(RETRY_SECONDS, seconds), "batch runs stop before the drain's deadline");
+  },
+};
 
 async function ensureDrain(pass: DrainPass, node: NomadNode): Promise<StepResult> {
   const { drain, movingSince } = pass.record.progress;

@@ -19,7 +19,6 @@ import {
   PERSIST_BEFORE_ACTING,
   type StepResult,
 } from "../../core/nodes/pass.ts";
-import { checkStoppedRuns } from "./batch-runs.ts";
 import { forceDrain } from "./drain.ts";
 import { isHung, skipHung } from "./empty.ts";
 import { recordLostData } from "./lost-data.ts";
@@ -37,6 +36,7 @@ import {
 } from "./replacements.ts";
 import { abort } from "./rollback.ts";
 import { advance, type DrainPass, type DrainStep, isIn, noteHarm, reset } from "./state.ts";
+import { checkStoppedRuns } from "./stopped-runs.ts";
 import { restoreCount, surgeOf } from "./surge.ts";
 
 /** Cancels a voluntary drain when a replacement is not placed or does not become healthy, or when time runs out. */

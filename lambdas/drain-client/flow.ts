@@ -21,7 +21,6 @@ import {
 import type { Outcome } from "../../core/nodes/record.ts";
 import { releaseSlot } from "../../core/nodes/slots.ts";
 import { admit } from "./admit.ts";
-import { wakeForBatchRuns } from "./batch-runs.ts";
 import {
   cordon,
   cordonInBulk,
@@ -30,7 +29,7 @@ import {
   findTerminatingNode,
 } from "./cordon.ts";
 import { decide } from "./decide.ts";
-import { drain } from "./drain.ts";
+import { drain, wakeForBatchRuns } from "./drain.ts";
 import { awaitEmpty } from "./empty.ts";
 import type { DiskTerms } from "./evacuate.ts";
 import {

@@ -59,6 +59,15 @@ export function hasMoved({ record }: Pass, allocation: Allocation): boolean {
   return isDrained || clientStatus === "lost";
 }
 
+/** Whether this operation has stopped a batch run, which can have ended before the drain began. A lost run does not count. */
+export function isStoppedRun(pass: Pass, allocation: Allocation): boolean {
+  const { jobType, clientStatus, isMigrating, desiredStatus, changedAt } = allocation;
+  if (!jobType.endsWith("batch") || clientStatus === "lost" || clientStatus === "unknown")
+    return false;
+  const isStopped = isMigrating && desiredStatus !== "run" && changedAt >= pass.record.createdAt;
+  return isStopped || hasMoved(pass, allocation);
+}
+
 /**
  * The node's allocations, without those that were lost in an outage before the drain. `nextId` is cleared where it
  * names a temporary replacement that Nomad started while the client was disconnected.
