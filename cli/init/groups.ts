@@ -50,8 +50,19 @@ export function describeGroup(
       // The restart of a unit that does not exist would fail.
       heal: { enabled: false, ...(!runsConsul && { units: ["nomad"] }) },
     },
-    notes: [...(pool?.notes ?? []), ...timeout.notes],
+    notes: [...(pool?.notes ?? []), ...timeout.notes, ...noteServers(group, clients)],
   };
+}
+
+function noteServers({ name, instances }: ExistingGroup, clients: Clients | undefined): string[] {
+  const ids = instances.flatMap(({ id, privateIpAddress }) =>
+    clients?.peers.includes(privateIpAddress ?? "") ? id : [],
+  );
+  return ids.length > 0
+    ? [
+        `${name} has instances that are also Nomad servers: ${listed(ids)}. Drover drains them before AWS ends them, but never terminates them: healing reports them, and runs skip them.`,
+      ]
+    : [];
 }
 
 /** The node pool of all the group's nodes. Drover enforces a configured pool, so it is never guessed. */

@@ -11,13 +11,14 @@ import { isSound } from "../health/conditions.ts";
  * @param held the holders of slots in the budget: nodes that are about to be drained.
  * @param self the node that asks for a slot, which is left out.
  * @param surge the number of instances that the node's roll has added. That many may be launching without counting.
+ * @returns the count, and the names of the counted machines. A replacement that is not in service has no name.
  */
-export function countUnavailable(
+export function findUnavailable(
   roster: Roster,
   held: readonly SlotHolder[],
   self?: SlotHolder & { readonly isReady: boolean },
   surge = 0,
-): number {
+): { readonly count: number; readonly names: readonly string[] } {
   const { nodes, serving, others, isInTransition, zone } = roster;
   // Removing a node that is down, or that healing has cordoned, costs no capacity. For such a node, other down or cordoned
   // nodes do not count, or two broken nodes would wait for each other.
@@ -53,12 +54,23 @@ export function countUnavailable(
   const awaited = roster.groups.map((group) => countAwaited(group, self?.nodeId, zone));
   const replacements = awaited.reduce((sum, each) => sum + each, -surge);
   // A leaving node and its replacement are one missing node, not two.
-  return (
+  const count =
     unavailable.length -
     inTransition +
     absent +
-    Math.max(replacements, inTransition + unlistedInTransition)
-  );
+    Math.max(replacements, inTransition + unlistedInTransition);
+  const withNode = new Set<string | undefined>(roster.listed.map(roster.instanceOf));
+  const names = [
+    ...unavailable.map((node) => roster.instanceOf(node) ?? node.name),
+    ...unlisted.flatMap(({ nodeId }) => (!zone || serving.has(nodeId) ? nodeId : [])),
+    ...(countsDown && roster.absent > 0 ? [...serving].filter((id) => !withNode.has(id)) : []),
+  ].filter((name) => name !== self?.nodeId);
+  return { count, names: [...new Set(names)].sort() };
+}
+
+/** The count of `findUnavailable`. */
+export function countUnavailable(...query: Parameters<typeof findUnavailable>): number {
+  return findUnavailable(...query).count;
 }
 
 /** Whether the node drains, was drained, or holds a slot and so is about to be drained. */

@@ -1,3 +1,4 @@
+import { withoutSparedNodes } from "../cluster/holder.ts";
 import type { Allocation, PooledNode } from "../cluster/ports/cluster.ts";
 import type { SlotHolder } from "../cluster/ports/index.ts";
 import { locationIn, readRoster } from "../cluster/read-roster.ts";
@@ -9,9 +10,10 @@ import type { Request } from "../contracts/events/messages.ts";
 import type { NomadNodeId } from "../contracts/ids.ts";
 import { isFallback } from "../contracts/stored/node-item.ts";
 import type { FreeSlots } from "../contracts/stored/table.ts";
+import { listed as listNames } from "../contracts/util/text.ts";
 import { PortError } from "../engine/ports/index.ts";
 import { ifUnreadable } from "../engine/stored.ts";
-import { countUnavailable, isDrainedOrHoldsSlot, isNodeOf } from "./budget.ts";
+import { findUnavailable, isDrainedOrHoldsSlot, isNodeOf } from "./budget.ts";
 import type { Obstacle } from "./obstacles.ts";
 import { hasForcedReason } from "./plan.ts";
 
@@ -38,6 +40,8 @@ export interface Applicant {
   readonly request: Request | undefined;
   /** Healing has found that tasks fail on the node, so the node has no capacity to lose. */
   readonly isBroken: boolean;
+  /** Healing asks for the node's replacement. */
+  readonly isRepair?: boolean;
 }
 
 /** A pool's state at one moment, which can be evaluated against any set of other slot holders. */
@@ -52,13 +56,14 @@ interface BudgetUse {
   readonly where: string;
   readonly size: number;
   readonly unavailable: number;
+  readonly names: readonly string[];
   readonly limit: number;
 }
 
 /** Reads how much of a pool's disruption budget is in use. @param isRecentEnough whether cached responses may be used. */
 export async function readUsage(
   subject: Subject,
-  { nomadNodeId, request, isBroken }: Applicant,
+  { nomadNodeId, request, isBroken, isRepair }: Applicant,
   pool: string,
   isRecentEnough: boolean,
 ): Promise<Usage> {
@@ -83,6 +88,12 @@ export async function readUsage(
   // A node that the roll has drained and terminated counts until its replacement is in service, not until its clean-up ends.
   const ended = new Set(emptied.filter((id) => !roster.serving.has(id)));
   const fallbacks = await findFallbacks(subject, whole);
+  const countedIn = async (part: Roster): Promise<Roster> =>
+    isRepair ? withoutSparedNodes(subject, part) : part;
+  const [ofLocation, ofZone] = await Promise.all([
+    countedIn(location.roster),
+    inZone && countedIn(inZone),
+  ]);
   const isActive = ({ nodeId }: SlotHolder): boolean =>
     !fallbacks.some((each) => each.nodeId === nodeId);
   function budgetsWith(holders: readonly SlotHolder[]): BudgetUse[] {
@@ -94,11 +105,11 @@ export async function readUsage(
       // Auto Scaling spreads a roll's extra instances over the zones.
       const surgeShare = Math.ceil((surge * part.size) / Math.max(1, location.roster.size));
       const serving = without([...gone, ...fallbacks], ignoringRollCordons(cordoned, part));
-      const unavailable = countUnavailable(serving, held, self, surgeShare);
-      return { where, unavailable, size: part.size, limit: nodesOf(share, part.size) };
+      const { count: unavailable, names } = findUnavailable(serving, held, self, surgeShare);
+      return { where, unavailable, names, size: part.size, limit: nodesOf(share, part.size) };
     };
-    const ofPool = useOf(location.name, location.roster, policies.budget.pool);
-    return inZone ? [ofPool, useOf(`zone ${zone}`, inZone, policies.budget.zone)] : [ofPool];
+    const ofPool = useOf(location.name, ofLocation, policies.budget.pool);
+    return ofZone ? [ofPool, useOf(`zone ${zone}`, ofZone, policies.budget.zone)] : [ofPool];
   }
   return {
     whyFull: (holders) => budgetsWith(holders).map(whyFull).find(Boolean),
@@ -193,8 +204,12 @@ function without(gone: readonly SlotHolder[], roster: Roster): Roster {
   return { ...roster, nodes };
 }
 
-function whyFull({ where, unavailable, size, limit }: BudgetUse): Obstacle | undefined {
+function whyFull({ where, unavailable, names, size, limit }: BudgetUse): Obstacle | undefined {
   if (unavailable < limit) return undefined;
   const detail = `${unavailable} of ${size} nodes are unavailable, and at most ${limit} may be`;
-  return { why: `the disruption budget of ${where} is used up`, detail };
+  const users = listNames(names) || "instances that are not in service yet";
+  return {
+    why: `the disruption budget of ${where} is used up${unavailable > 0 ? ` by ${users}` : ""}`,
+    detail,
+  };
 }

@@ -1,4 +1,5 @@
 import { orUnread } from "../cluster/failed-calls.ts";
+import { withoutSparedNodes } from "../cluster/holder.ts";
 import { withoutDomain } from "../cluster/identity.ts";
 import type { PooledNode } from "../cluster/ports/cluster.ts";
 import { locationIn, readRoster } from "../cluster/read-roster.ts";
@@ -152,8 +153,9 @@ interface Census {
 async function takeCensus(subject: Subject, pool: string): Promise<Census> {
   const { name: where, roster } = locationIn(await readRoster(subject, pool, true), pool, subject);
   const signsOf = await readSigns(subject, roster);
+  const { nodes } = await withoutSparedNodes(subject, roster);
   const { unhealthy = [], healthy = [] } = Object.groupBy(
-    roster.nodes.filter((node) => !roster.isInTransition(node)),
+    nodes.filter((node) => !roster.isInTransition(node)),
     (node) =>
       conditionsOf(signsOf(node)).some((each) => each.countsForBreaker) ? "unhealthy" : "healthy",
   );

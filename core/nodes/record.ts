@@ -12,6 +12,7 @@ import {
 } from "../contracts/stored/node-item.ts";
 import { addSeconds, earlier } from "../contracts/util/time.ts";
 import { earliestDeadline, isSoftDeadline } from "../disruption/plan.ts";
+import { prevailing } from "./requests.ts";
 
 /** What Drover stores about an operation on a node. `NodeItem` explains the fields. */
 export type NodeRecord = Readonly<NodeItem>;
@@ -266,6 +267,8 @@ function inheritedHealProgress(
   const { restart, recoveries, replacementFailedAt, drivers, isLetThrough, isTokenLost } = heal;
   return {
     ...(restart && { restart }),
+    // A drain during the restart of a node that was already ineligible does not make that node Drover's.
+    ...(heal.wasEligible === false && { wasEligible: false }),
     ...(recoveries && { recoveries }),
     ...(replacementFailedAt && { replacementFailedAt }),
     ...(drivers && { drivers }),
@@ -322,7 +325,9 @@ function deferIntent(record: NodeRecord, intent: Intent): NodeRecord {
   const { later = [] } = record;
   if (later.some(({ key }) => key === intent.key)) return record;
   if (intent.reason === "asked" && isObsoleteIntent(record, intent)) return record;
-  return { ...record, later: withIntent(later, intent) };
+  // The key of a request that an earlier one covers is remembered, so that its run stops sending it.
+  const deferred = { ...record, later: withIntent(later, intent) };
+  return intent.rule ? rememberKey(deferred, intent) : deferred;
 }
 
 /** Whether `flow` preempts the record's drain. Only a voluntary drain that has not begun yields, since it may wait for days. */
@@ -418,7 +423,7 @@ function withIntent(intents: readonly Intent[], intent: Intent): readonly Intent
   const same = intents.find((each) => isRepetition(each, intent));
   if (!same) return dropOldestDuplicate([...intents, intent]);
   if (same.occurredAt > intent.occurredAt) return intents;
-  const newer = { ...intent, ...(same.told && { told: true }) };
+  const newer = { ...prevailing(same, intent), ...(same.told && { told: true }) };
   return intents.map((each) => (each === same ? newer : each));
 }
 

@@ -3,6 +3,7 @@ import { poolOf } from "../cluster/subject.ts";
 import { CODES, type FreeSlots } from "../contracts/stored/table.ts";
 import { addSeconds, secondsBetween } from "../contracts/util/time.ts";
 import type { Obstacle } from "../disruption/obstacles.ts";
+import { isRepair } from "../disruption/plan.ts";
 import type { Applicant, Neighbours } from "../disruption/usage.ts";
 import { readUsage } from "../disruption/usage.ts";
 import { next } from "../engine/engine.ts";
@@ -138,5 +139,10 @@ async function release(pass: Pass, pool: string): Promise<void> {
 
 function applicantOf({ record, request }: Pass): Applicant {
   const { tasks, cordon } = record.progress.heal ?? {};
-  return { nomadNodeId: record.nomadNodeId, request, isBroken: Boolean(tasks ?? cordon) };
+  return {
+    nomadNodeId: record.nomadNodeId,
+    request,
+    isBroken: Boolean(tasks ?? cordon),
+    isRepair: record.flow === "heal-node" || record.intents.some(isRepair),
+  };
 }

@@ -154,7 +154,7 @@ async function readRequest(trigger: Trigger, worker: Worker): Promise<Trigger | 
   // `acceptDowntime` is stored beside `asked`, since after a rollback a release with item format 2 would reject the field
   // inside `asked`.
   const { acceptDowntime, ...plain } = asked.asked;
-  const stored = { key: asked.key, asked: plain, ...(acceptDowntime && { acceptDowntime }) };
+  const stored = { ...asked, asked: plain, ...(acceptDowntime && { acceptDowntime }) };
   const fullIntent = (group: GroupName | undefined) => ({ ...intent(group), ...stored });
   if (!dryRun) return { ...trigger, intent: fullIntent };
   await performDryRun({ nodeId, run, intent: fullIntent(undefined) }, worker);

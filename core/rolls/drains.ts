@@ -5,6 +5,7 @@ import { type RunNode, requestKey } from "../contracts/stored/run-item.ts";
 import { formatTime, secondsBetween } from "../contracts/util/time.ts";
 import { describeHarm, hasUnacceptedHarm } from "../nodes/harm.ts";
 import { hasSeen, type NodeRecord, type Outcome } from "../nodes/record.ts";
+import { covers } from "../nodes/requests.ts";
 import { type NodeStatus, statusOf } from "../nodes/status.ts";
 import type { NodeParts, RunRecord } from "./view.ts";
 
@@ -42,6 +43,8 @@ export function followed(
     isFallback: _isFallback,
     ...unchanged
   } = node;
+  const follows = record && (isPickedUp || node.follows) && coveringKey(node, record, run);
+  if (follows) return { ...unchanged, follows, ...stateOf(record, follows, asks) };
   if (isPickedUp)
     return { ...unchanged, ...stateOf(record, key, asks), ...movesOf(node, record, key, asks) };
   if (!isPickupOverdue(run, now)) return unchanged;
@@ -49,6 +52,18 @@ export function followed(
   const others = isHandled ? `, since ${record.flow} is handling the node` : "";
   const state = `not begun: ${flow} has not picked up the request${others}`;
   return { ...unchanged, state, isOver: true, hasFailed: true };
+}
+
+/** The key of the request that stands in for the run's own, if a rule of `runbooks.on` has made either. */
+function coveringKey(node: RunNode, record: NodeRecord, run: RunRecord): string | undefined {
+  const requests = [...record.intents, ...(record.later ?? [])];
+  const key = requestKey(run, node);
+  const isOwn = belongsToRequest(record, key) || requests.some((each) => each.key === key);
+  if (isOwn || node.attempt) return undefined;
+  const covering = requests.find(
+    ({ asked, rule }) => (run.rule ?? rule) && asked && run.request && covers(asked, run.request),
+  );
+  return covering?.key ?? node.follows;
 }
 
 /** Whether the run has waited so long that the flow is no longer expected to pick up its request. */

@@ -68,14 +68,22 @@ export function withEffects(why: string, { nodes: old = [], surge }: RunRecord):
     .join("; ");
 }
 
-/** The restarts as data for the outcome's event, with the outdated instances that a roll has left. */
+/** The data of the outcome's event: the restarts, the nodes that are done, and the outdated instances that a roll has left. */
 export function detailsOf({
   nodes = [],
   surge,
   stayed,
-}: RunRecord): Pick<RunDetail, "restarts" | "stayed"> {
+  asked,
+}: RunRecord): Pick<RunDetail, "restarts" | "nodes" | "stayed"> {
   const restarts = restartsOf([...nodes, ...(surge?.surplus ?? [])]).slice(0, MAX_NAMED);
-  return { ...(restarts.length > 0 && { restarts }), ...(stayed && { stayed }) };
+  const done = nodes.flatMap(({ nodeId, isOver, hasFailed }) =>
+    isOver && !hasFailed ? nodeId : [],
+  );
+  return {
+    ...(restarts.length > 0 && { restarts }),
+    ...(done.length > 0 && !asked?.dryRun && { nodes: done }),
+    ...(stayed && { stayed }),
+  };
 }
 
 function restartsOf(nodes: readonly RunNode[]): NonNullable<RunDetail["restarts"]> {

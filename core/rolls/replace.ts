@@ -47,7 +47,9 @@ function isWorthRolling(roll: Roll): boolean {
 
 /** How many of the named nodes are outdated, and have services that can move. */
 function countSurgeNeeded(roll: Roll, group: GroupToRoll): number {
-  const named = instanceIdsOf(outdatedIn(group)).filter((id) => roll.node(id));
+  const named = instanceIdsOf(outdatedIn(group)).filter(
+    (id) => roll.node(id) && !roll.isRaftPeer(id),
+  );
   return named.filter((id) => forecastOf(roll, id) === "moves").length;
 }
 

@@ -96,6 +96,10 @@ export class Roll {
     return isServersGroup(this.config, this.groupName);
   }
 
+  isRaftPeer(id: InstanceId): boolean {
+    return !this.config.cluster && this.read("raftPeers").includes(id);
+  }
+
   get policies(): Policies {
     return policiesOf(this.config, this.groupName);
   }

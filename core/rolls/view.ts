@@ -64,6 +64,8 @@ export interface Parts {
   readonly servers: ServerHealth | undefined;
   /** The servers whose scale-in protection is Drover's own. */
   readonly protectedServers: readonly InstanceId[];
+  /** The instances that the sweep has seen among the servers of an attached cluster. */
+  readonly raftPeers: readonly InstanceId[];
   readonly inventory: Inventory;
   readonly setupFailure: SetupFailure | undefined;
   /** The journal of this run. */

@@ -6,6 +6,7 @@ import { isReplaced, type RunNode } from "../contracts/stored/run-item.ts";
 import { PERSIST_BEFORE_ACTING } from "../contracts/stored/table.ts";
 import { again, finish } from "../engine/engine.ts";
 import { PortError } from "../engine/ports/index.ts";
+import { IS_RAFT_PEER } from "../nodes/raft-peers.ts";
 import { choose } from "./choose.ts";
 import { planCordon } from "./cordon.ts";
 import { awaitNodes, repeatRequests } from "./follow.ts";
@@ -173,6 +174,7 @@ function skipReason(member: GroupMember, roll: Roll): string | undefined {
   const { instanceId, lifecycleState, protectedFromScaleIn } = member;
   const tried = roll.node(instanceId);
   if (tried && !isTriedAgain(tried, roll)) return describe(tried) ?? "is still in the group";
+  if (roll.isRaftPeer(instanceId)) return IS_RAFT_PEER;
   const isDrovers = (): boolean =>
     roll.isServers && roll.read("protectedServers").includes(instanceId);
   if (protectedFromScaleIn && !isDrovers()) return "is protected from scale-in";

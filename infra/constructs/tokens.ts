@@ -23,6 +23,7 @@ const STAND_INS: readonly (readonly [field: RegExp, (n: number, text: string) =>
   [/^permissionsBoundary$/, () => "arn:aws:iam::aws:policy/token"],
   [/^groups\.\d+\.name$|^rotate\..*\.groups\.\d+$/, (n) => `group-of-token-${n}`],
   [/^(nomad|consul)\.servers\.group$/, (n) => `group-of-token-${n}`],
+  [/^runbooks\.on\.\d+\.(pattern\.|with\.group$)/, (_n, text) => withoutTokens(text)],
   [/(Secret|\.secret)$/, (n) => `secret-of-token-${n}`],
   // The port has to be known, since a security group opens it.
   [/\.address$/, (_n, text) => withoutTokens(text)],
@@ -76,8 +77,10 @@ export function deferTokens(config: Config): {
   readonly variables: Readonly<Record<string, string>>;
 } {
   const tokens: string[] = [];
-  const deferred = mapValues(config, (value) => {
+  const deferred = mapValues(config, (value, [section, field]) => {
     if (typeof value !== "string" || !Token.isUnresolved(value)) return value;
+    // Only EventBridge's rules need these, and a function's variables are limited to 4 KB.
+    if (section === "runbooks" && field === "on") return withoutTokens(value);
     if (!tokens.includes(value)) tokens.push(value);
     return deferredValue(tokens.indexOf(value));
   });

@@ -92,11 +92,11 @@ export function useTable({ tableArn }: ITable, ...more: readonly string[]): Perm
   return allow(actions, [tableArn]);
 }
 
-/** Finding overdue records, reading many records at once, and writing the sweep's own item and history. */
+/** Finding overdue records, reading many records at once and the runs, and writing the sweep's own item and history. */
 export function surveyTable(table: ITable): Permissions {
   return combine(
     allow(["dynamodb:Query"], [`${table.tableArn}/index/${TABLE.overdueIndex}`]),
-    useTable(table, "dynamodb:BatchGetItem"),
+    useTable(table, "dynamodb:BatchGetItem", "dynamodb:Query"),
   );
 }
 

@@ -20,6 +20,7 @@ import {
   recentLifecycle,
   SETTLE_SECONDS,
 } from "../../core/nodes/node.ts";
+import { isDrainedByOthers } from "../../core/nodes/others.ts";
 import { type Pass, PERSIST_BEFORE_ACTING, type StepResult } from "../../core/nodes/pass.ts";
 import type { Intent } from "../../core/nodes/record.ts";
 import { forgetLifecycle, noteLifecycle } from "../../core/nodes/state.ts";
@@ -311,7 +312,8 @@ async function handleRefutedIntents(
 /** An agent with `drain_on_shutdown` leaves its node ineligible when the instance is stopped. */
 async function undoShutdownDrain(pass: Pass, kept: readonly Intent[]): Promise<void> {
   const node = kept.some(({ asked }) => asked) ? undefined : await readCurrentNode(pass);
-  if (node?.hasDrainedItself && !node.eligible) await uncordon(pass, node, "needed");
+  if (node?.hasDrainedItself && !node.eligible && !(await isDrainedByOthers(pass, node)))
+    await uncordon(pass, node, "needed");
 }
 
 /**

@@ -54,6 +54,7 @@ import {
 } from "./kept-volumes.ts";
 import { moveNeighbours } from "./neighbours.ts";
 import { observedSteps } from "./observe.ts";
+import { permitTermination } from "./permit.ts";
 import { prepare, surge } from "./prepare.ts";
 import { recheckCancelledDrain } from "./replacements.ts";
 import { abort, cancelOwnDrain, conclude, reconcile, release, suspend } from "./rollback.ts";
@@ -146,6 +147,7 @@ const FORCED = [
 /** The steps for maintenance and repair. Only a repair waits for admission, and for a standby. */
 const withDeadline = (terms: DiskTerms): readonly DrainStep[] => [
   findNode,
+  permitTermination,
   admit,
   awaitStandby,
   cordon,
@@ -165,6 +167,7 @@ const REPAIR = withDeadline(BEFORE_REPAIR);
 const VOLUNTARY = [
   reportLeftOver,
   findNode,
+  permitTermination,
   admit,
   awaitStandby,
   cordon,

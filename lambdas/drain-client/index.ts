@@ -5,7 +5,7 @@ import { createFinalSnapshots } from "../../core/clients/aws/final-snapshots.ts"
 import { createGroupSizes } from "../../core/clients/aws/group-sizes.ts";
 import { createLossLog } from "../../core/clients/aws/local-data.ts";
 import { createLaunchTemplates } from "../../core/clients/aws/outdated.ts";
-import { createBudget } from "../../core/clients/aws/records.ts";
+import { createBreaker, createBudget } from "../../core/clients/aws/records.ts";
 import { createServicesRecord } from "../../core/clients/aws/services.ts";
 import { type Connections, composeWorker, type Wiring } from "../runtime/compose.ts";
 import {
@@ -32,6 +32,7 @@ export async function connectDrainClient(wiring: Wiring): Promise<Connections> {
     services: createServicesRecord(wiring.documents, wiring.table),
     lostData: createLossLog(wiring.documents, wiring.table, wiring.clock),
     budget: createBudget(wiring.documents, wiring.table, wiring.clock),
+    breaker: createBreaker(wiring.documents, wiring.table, wiring.clock),
     capacity: createCapacityRecord(wiring.documents, wiring.table),
     ...(wiring.config.groups.some(({ capacity }) => capacity) && {
       restarts: createRestartLog(wiring.documents, wiring.table, wiring.clock),

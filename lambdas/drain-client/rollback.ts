@@ -19,6 +19,7 @@ import {
   type StepResult,
 } from "../../core/nodes/pass.ts";
 import type { Intent, Outcome } from "../../core/nodes/record.ts";
+import { displacedBy } from "../../core/nodes/requests.ts";
 import { releaseSlot } from "../../core/nodes/slots.ts";
 import { forgetHeldBack } from "../../core/nodes/state.ts";
 import { recheckCancelledDrain } from "./replacements.ts";
@@ -193,7 +194,7 @@ export async function conclude(
   done: readonly Intent[] = pass.plan.intents,
 ): Promise<StepResult> {
   // After a drain, a `left-over` intent (a drained node is still in service) no longer counts.
-  const rest = pass.record.intents.filter(
+  const rest = [...pass.record.intents, ...displacedBy(done, pass.now)].filter(
     (each) =>
       !done.some(({ key }) => key === each.key) &&
       each.reason !== "left-over" &&
@@ -225,9 +226,13 @@ export async function undoCordon(pass: DrainPass): Promise<void> {
   if (isIn(pass, "cordoned")) reset(pass, "pending");
 }
 
-/** An operator who drains the node has taken its cordon over. */
+/** An operator who drains the node has taken its cordon over. A request that a rule has displaced keeps it, unless a job needs the node. */
 function mayUndoCordon(pass: Pass): boolean {
-  return claimOf(pass) !== "none" && pass.record.progress.drain?.by !== "operator";
+  const isStillRequested =
+    displacedBy(pass.record.intents, pass.now).length > 0 && causeOf(pass) === "choice";
+  return (
+    !isStillRequested && claimOf(pass) !== "none" && pass.record.progress.drain?.by !== "operator"
+  );
 }
 
 /** The node is `needed` if a replacement found no other node, or if a replica has kept data here. */

@@ -11,6 +11,7 @@ import { again, finish, next } from "../../core/engine/engine.ts";
 import { leaveCordonToOperator, uncordon } from "../../core/nodes/cordons.ts";
 import { readCurrentNode } from "../../core/nodes/node.ts";
 import { FAILED_CALL, PERSIST_BEFORE_ACTING, type StepResult } from "../../core/nodes/pass.ts";
+import { IS_RAFT_PEER, isRaftPeer } from "../../core/nodes/raft-peers.ts";
 import type { Outcome } from "../../core/nodes/record.ts";
 import { forgetLifecycle } from "../../core/nodes/state.ts";
 import { statusOf } from "../../core/nodes/status.ts";
@@ -156,6 +157,7 @@ async function terminate(pass: DrainPass, _proof: Evacuated): Promise<StepResult
   // The next pass reads the state of the instance again.
   forgetLifecycle(pass);
   if (!pass.isVerified) return again(1, PERSIST_BEFORE_ACTING);
+  if (await isRaftPeer(pass)) return keepRaftPeer(pass);
   const snapshot = await snapshotBeforeTermination(pass);
   if (snapshot.kind === "failed") return holdOff(pass, snapshot.why);
   if (snapshot.kind !== "next") return snapshot;
@@ -193,6 +195,22 @@ async function terminate(pass: DrainPass, _proof: Evacuated): Promise<StepResult
   // If `done` is undefined, the instance has left its group or is leaving. The next pass reads the state.
   if (done) advance(pass, { replacedAt: pass.now, decremented });
   return again(done && !isDirect ? 10 : 2, TERMINATING);
+}
+
+const RAFT_PEER = "raft-peer";
+
+/** Before EC2's scheduled event, a server stays drained, and its owner is told once, while there is time to replace it. */
+async function keepRaftPeer(pass: DrainPass): Promise<StepResult> {
+  const { ports, nodeId, group, record, plan, now: at } = pass;
+  const why = `the instance ${IS_RAFT_PEER}`;
+  const result = await (holdForMaintenance(pass, why) ?? cancel(pass, "reported", why));
+  const scheduled = plan.intents.find(({ reason }) => reason === "health");
+  if (result.kind !== "again" || !scheduled) return result;
+  if (record.waiting?.code !== RAFT_PEER) {
+    const detail = { nodeId, group, at, seen: [], why: `${scheduled.found}; ${why}` };
+    await ports.outcomes.tell({ ...detail, flow: "drain-client", outcome: "reported" });
+  }
+  return { ...result, code: RAFT_PEER };
 }
 
 function setUnhealthy({ ports, instanceId, policies }: DrainPass): Promise<"done" | undefined> {

@@ -12,6 +12,7 @@ import { explainDisk } from "./disk.ts";
 import { failOver } from "./fail-over.ts";
 import { limitMountRepairs } from "./kept-volume.ts";
 import { evacuate, moveOnce } from "./move.ts";
+import { yieldToOthers } from "./others.ts";
 import { probe } from "./probe.ts";
 import { confirmReplacement } from "./probe-breaker.ts";
 import { conclude, confirm, releaseUnlessHandedOver, replace, waitForRecovery } from "./replace.ts";
@@ -65,6 +66,7 @@ export const healNode: Flow<HealPass> = {
       yieldToStandby,
       followRestart,
       restartOnRequest,
+      yieldToOthers,
       probe,
       moveOnce,
       conclude,

@@ -12,6 +12,7 @@ import { checkFailingNode } from "../../core/nodes/availability.ts";
 import { uncordon } from "../../core/nodes/cordons.ts";
 import { readZone } from "../../core/nodes/node.ts";
 import { PERSIST_BEFORE_ACTING, type StepResult } from "../../core/nodes/pass.ts";
+import { IS_RAFT_PEER, isRaftPeer } from "../../core/nodes/raft-peers.ts";
 import { planSlot, releaseSlot, slotPauseSeconds, takeSlot } from "../../core/nodes/slots.ts";
 import { noteSlot } from "../../core/nodes/state.ts";
 import { reportLastingBlock } from "./blocked.ts";
@@ -110,6 +111,8 @@ const BREAKER_PAUSE_SECONDS = 60;
 export const replace: HealStep = {
   name: "replace",
   async run(pass) {
+    if (await isRaftPeer(pass))
+      return finish("reported", `${findings(pass)}; the instance ${IS_RAFT_PEER}`);
     const obstacle = await obstacleToReplacement(pass);
     if (obstacle) return (await releaseSlotWhileBlocked(pass)) ?? waitForObstacle(pass, obstacle);
     const breakerReason = await checkCircuitBreaker(pass);

@@ -8,6 +8,7 @@ import { again } from "../../core/engine/engine.ts";
 import { ownsCordon } from "../../core/nodes/cordons.ts";
 import { findInstanceNodes, isLate, readDataAtRisk } from "../../core/nodes/node.ts";
 import type { StepResult } from "../../core/nodes/pass.ts";
+import { isRaftPeer } from "../../core/nodes/raft-peers.ts";
 import { forgetLifecycle } from "../../core/nodes/state.ts";
 import type { JoinPass, JoinVerdict } from "./state.ts";
 import { noteVerdict } from "./state.ts";
@@ -60,6 +61,7 @@ async function isDisposable(pass: JoinPass): Promise<boolean> {
   if (!policies.heal.enabled || !policies.heal.replace || isHybrid(nodeId)) return false;
   const { members = [] } = (group && (await ports.autoScaling.group(group))) || {};
   if (members.some((each) => each.instanceId === nodeId && each.protectedFromScaleIn)) return false;
+  if (await isRaftPeer(pass)) return false;
   const nodes = await findInstanceNodes(pass);
   // If Drover did not see the launch, the instance may have joined long ago, so heal-node restarts its agents first.
   const hasSeenLaunch = !isLate(pass) || pass.joining.hasOutlastedHook === true;

@@ -104,6 +104,7 @@ const PARTS: {
   versions: async (roll, pass) => checkVersionSkew(pass, groupOf(roll)),
   servers: (_roll, { ports }) => ports.control.serverHealth(),
   protectedServers: (_roll, { ports }) => ports.protectedServers.read(),
+  raftPeers: async (_roll, { ports }) => (await ports.control.lastSweep()).raftPeers ?? [],
   inventory: (_roll, { ports }) => ports.inventory.read(),
   setupFailure: async ({ groupName }, { ports }) =>
     (await ports.setups.current()).find(({ group }) => group === groupName),

@@ -3,6 +3,7 @@ import { whyExpired } from "../../core/contracts/events/expiry.ts";
 import type { Message } from "../../core/contracts/events/messages.ts";
 import {
   type Asked,
+  adaptRuleDetail,
   parseRunbookRequest,
   runbookOf,
   runIdOf,
@@ -69,11 +70,11 @@ export async function workOnMessage(message: Message, runner: Runner): Promise<v
 
 /** The record of a new run. An invalid request is stored with its error, so that the requester can read it. */
 function newRunRecord(event: RunbookEvent, { ports: { clock }, config }: Runner): RunRecord {
-  const { id: eventId, "detail-type": runbook, detail } = event;
+  const { id: eventId, "detail-type": runbook, detail, rule } = event;
   const now = clock.now();
   const askedAt = new Date(Math.min(Date.parse(event.time), now.getTime()));
-  const read = parseRunbookRequest(runbook, detail);
-  const record = { version: 0, runbook, eventId, askedAt };
+  const read = parseRunbookRequest(runbook, rule ? adaptRuleDetail(detail) : detail);
+  const record = { version: 0, runbook, eventId, askedAt, ...(rule && { rule }) };
   if (read.wrong !== undefined) {
     const { data: id = RunId.parse(eventId) } = RunId.safeParse(detail.id);
     return { ...record, id, wrong: read.wrong };

@@ -134,6 +134,7 @@ function candidateOf(
   const node = nodeGroup.nodes.get(instanceId);
   if (node?.status !== "ready") return "the instance has no ready Nomad node";
   if (protectedFromScaleIn) return "protected from scale-in";
+  if (survey.raftPeers?.includes(instanceId)) return "it is also a Nomad server";
   const record = work.get(instanceId);
   const isOutdated = survey.outdated.has(node);
   const found = { instanceId, zone, nodeGroup, node, isOutdated, load: loadOf(node) };

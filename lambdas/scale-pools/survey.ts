@@ -8,7 +8,7 @@ import type {
 import type { JobLookup, TaskGroup } from "../../core/cluster/ports/workloads.ts";
 import { expandEntries } from "../../core/contracts/config/group-names.ts";
 import { sharingSites } from "../../core/contracts/config/groups.ts";
-import { NodeId } from "../../core/contracts/ids.ts";
+import { type InstanceId, NodeId } from "../../core/contracts/ids.ts";
 import { isLaunching } from "../../core/contracts/lifecycle.ts";
 import type { CapacityItem, Restart, WaitingJob } from "../../core/contracts/stored/capacity.ts";
 import type { Inventory } from "../../core/contracts/stored/local-data.ts";
@@ -56,6 +56,8 @@ export interface ShrinkSurvey extends Survey {
   /** What drains of any kind have restarted within the last day. */
   readonly restarts: readonly Restart[];
   readonly inventory: Inventory;
+  /** The instances that are servers of an attached cluster. */
+  readonly raftPeers?: readonly InstanceId[] | undefined;
 }
 
 /** The allocations of a task group that wait for a placement. */
@@ -164,10 +166,11 @@ export async function readForShrinking(survey: Survey, ports: ScalePorts): Promi
     return { ...survey, outdated: new Set(), restarts: [], inventory: new Map() };
   const nodes = survey.nodes.filter(({ nodePool }) => pools.includes(nodePool));
   const groups = survey.nodeGroups.filter(({ config }) => pools.includes(config.join.nodePool));
-  const [jobOf, logged, inventory, outdated] = await Promise.all([
+  const [jobOf, logged, inventory, { raftPeers }, outdated] = await Promise.all([
     ports.nomad.jobs(servicesOn(nodes)),
     ports.restarts.recent(),
     ports.inventory.read(),
+    ports.control.lastSweep(),
     readOutdated(groups, ports),
   ]);
   const unlogged = [...survey.work.values()].flatMap((record) => statusOf(record).restarts);
@@ -177,6 +180,7 @@ export async function readForShrinking(survey: Survey, ports: ScalePorts): Promi
     outdated,
     restarts: [...logged, ...unlogged],
     inventory,
+    raftPeers,
   };
 }
 

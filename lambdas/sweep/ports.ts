@@ -73,8 +73,8 @@ export interface SweepInstancesClient {
   notRunning(groups: readonly GroupName[]): Promise<Instance[]>;
   /** The instances that EC2 still knows. */
   byId(ids: readonly InstanceId[]): Promise<Instance[]>;
-  /** The private addresses that belong to a running or starting instance. */
-  addressesInUse(addresses: readonly string[]): Promise<ReadonlySet<string>>;
+  /** The private addresses that belong to a running or starting instance, each with its instances in any VPC. */
+  addressesInUse(addresses: readonly string[]): Promise<ReadonlyMap<string, readonly InstanceId[]>>;
   /** The account's instances with a failing check or a scheduled event. */
   impairedOrScheduled(): Promise<InstanceStatus[]>;
   /** The account's Spot instances that are marked for interruption. */
@@ -172,6 +172,7 @@ export interface SweepRecordsClient {
   overdue(before: Date, limit: number): Promise<OverdueTick[]>;
   /** The records of these nodes, as far as they have one. */
   records(ids: readonly NodeId[]): Promise<ReadonlyMap<NodeId, NodeRecord | "unreadable">>;
+  cordonedByRolls(): Promise<NomadNodeId[]>;
 }
 
 /** The sweep's own item in the table. Errors are a `PortError` of system `dynamodb`. */

@@ -1,4 +1,4 @@
-import type { NomadServer } from "../../core/cluster/ports/cluster.ts";
+import { drainedByOthers } from "../../core/cluster/holder.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
 import {
   type RefreshEvent,
@@ -20,6 +20,7 @@ import { expireSnapshots } from "./final-snapshots.ts";
 import { checkGroupsAndHooks } from "./groups-and-hooks.ts";
 import { findFailingTasks } from "./health.ts";
 import { sendHints } from "./hints.ts";
+import { reportIneligible, trackIneligible } from "./ineligible.ts";
 import { checkKeptVolumes } from "./kept-volumes.ts";
 import { takeInventory } from "./local-data.ts";
 import { checkNodePools } from "./node-pools.ts";
@@ -30,10 +31,11 @@ import { checkServices, SERVICE_SOURCES } from "./services.ts";
 import { findFailingSetups } from "./setups.ts";
 import { checkShortGroups } from "./short-groups.ts";
 import { SparseMetrics } from "./sparse-metrics.ts";
-import { isConfigured, type Survey } from "./survey.ts";
+import { type Finding, isConfigured, type Survey } from "./survey.ts";
 import { awaitAll, createTryCall, type Sweeper, type TryCall } from "./sweeper.ts";
 import { rescheduleSystemJobs } from "./system-jobs.ts";
 import { takeSurvey } from "./take-survey.ts";
+import { checkVoters } from "./voters.ts";
 
 /**
  * Handles a message of the sweep's queue: the one-minute schedule, or an instance refresh event.
@@ -133,12 +135,22 @@ async function findProblems(
 ): Promise<void> {
   const { ports } = sweeper;
   const { survey, groups, servers, memory } = await takeSurvey(sweeper, before, tryCall);
-  const loneVoters = await checkVoters(servers, before.loneVoters, faults, ports, tryCall);
+  const [raft, ineligible] = await Promise.all([
+    checkVoters(survey, servers, before, faults, ports, tryCall),
+    trackIneligible(survey, before.ineligible, ports, tryCall),
+  ]);
+  const spared = new Set(drainedByOthers(ineligible).map(({ instanceId }) => instanceId));
+  const send = (found: readonly Finding[]): Promise<void> =>
+    sendHints(
+      found.filter(({ flow, instanceId }) => flow !== "heal-node" || !spared.has(instanceId)),
+      sweeper,
+      tryRecordsCall,
+    );
   const mayScale =
     servers && (await tryCall("Nomad's permission to scale jobs", () => ports.nomad.mayScale()));
   const coverage = checkCoverage(survey, faults, ports);
   const findings = RULES.flatMap((rule) => rule(survey));
-  let after = { ...memory, loneVoters };
+  let after = { ...memory, ...raft, ineligible };
   let volumes = before.report?.volumes;
   let missingHooks: SweepReport["missingHooks"];
   let failedLaunches = before.report?.failedLaunches;
@@ -148,7 +160,7 @@ async function findProblems(
     }),
     checkKeptVolumes(survey, volumes ?? [], faults, ports, tryCall).then((kept) => {
       volumes = kept.reports.length > 0 ? kept.reports : undefined;
-      return sendHints(kept.findings, sweeper, tryRecordsCall);
+      return send(kept.findings);
     }),
     checkShortGroups(survey, groups, before.shortGroups ?? [], faults, sweeper, tryCall).then(
       (short) => {
@@ -165,8 +177,11 @@ async function findProblems(
     checkServices(survey, before, ports, tryCall).then((services) => {
       after = { ...after, ...services };
     }),
-    sendHints(findings, sweeper, tryRecordsCall),
-    checkAllocations(survey, sweeper, { tryCall, tryRecordsCall }),
+    send(findings),
+    checkAllocations(survey, ports, tryCall, send),
+    reportIneligible(survey, ineligible, faults, ports, tryCall).then((reported) => {
+      after = { ...after, ineligible: reported };
+    }),
     rescheduleSystemJobs(survey, ports, tryCall),
     retryFailedScalings(survey, before.failedScalings ?? [], sweeper, tryCall).then((waiting) => {
       after = { ...after, failedScalings: waiting.length > 0 ? waiting : undefined };
@@ -188,18 +203,16 @@ async function findProblems(
 /** Runs separately, because the allocation list is the largest read and must not delay other findings. */
 async function checkAllocations(
   survey: Survey,
-  sweeper: Sweeper,
-  { tryCall, tryRecordsCall }: Callers,
+  ports: SweepPorts,
+  tryCall: TryCall,
+  send: (findings: readonly Finding[]) => Promise<void>,
 ): Promise<void> {
-  const { ports } = sweeper;
   if (!survey.members || !survey.nodes) return;
   const allocations = await tryCall("Nomad's allocations", () => ports.nomad.serviceAllocations());
   if (!allocations) return;
   await awaitAll([
     takeInventory(survey, allocations, ports, tryCall),
-    findFailingTasks(survey, allocations, ports, tryCall).then((findings) =>
-      sendHints(findings, sweeper, tryRecordsCall),
-    ),
+    findFailingTasks(survey, allocations, ports, tryCall).then(send),
   ]);
 }
 
@@ -272,50 +285,4 @@ export async function resendTicks(
 function isDue({ at }: OverdueTick, now: Date): boolean {
   const minutes = Math.floor(secondsBetween(at, now) / 60);
   return (minutes & (minutes - 1)) === 0 || minutes % MAX_RESEND_INTERVAL_MINUTES === 0;
-}
-
-/** Autopilot needs up to 41 s to remove a dead server. */
-const DEAD_VOTER_SECONDS = 50;
-
-/**
- * Finds voting Nomad servers whose address belongs to no running instance, and reports each once if that lasts.
- * @returns the state for the next sweep.
- */
-async function checkVoters(
-  servers: readonly NomadServer[] | undefined,
-  before: SweepMemory["loneVoters"],
-  faults: Faults,
-  ports: SweepPorts,
-  tryCall: TryCall,
-): Promise<SweepMemory["loneVoters"]> {
-  if (!servers) return before;
-  const addresses = [...new Set(servers.map(addressOf))];
-  const inUse = await tryCall("the servers' instances", () =>
-    ports.instances.addressesInUse(addresses),
-  );
-  if (!inUse) return before;
-  const loneVoters: SweepMemory["loneVoters"][number][] = [];
-  // If EC2 knows none of the servers, they run outside EC2, and nothing is reported.
-  const voters = inUse.size > 0 ? servers.filter(({ voter }) => voter) : [];
-  for (const server of voters.filter((each) => !inUse.has(addressOf(each)))) {
-    const address = addressOf(server);
-    const known = before.find((each) => each.address === address);
-    const at = ports.clock.now();
-    const since = known?.since ?? at;
-    const isLasting = secondsBetween(since, at) >= DEAD_VOTER_SECONDS;
-    loneVoters.push({ address, since, told: isLasting });
-    if (!isLasting) continue;
-    ports.metrics.count(METRICS.voterWithoutInstance);
-    faults.add({
-      finding: "raft-voter-without-instance",
-      subject: server.name,
-      why: `Nomad's server ${server.name} (${server.address}) is a voter in raft, but no running instance has its address`,
-      command: "nomad operator raft list-peers",
-    });
-  }
-  return loneVoters;
-}
-
-function addressOf({ address }: NomadServer): string {
-  return address.replace(/:\d+$/, "").replace(/^\[(.*)\]$/, "$1");
 }

@@ -166,8 +166,8 @@ export class EventBridgeModel {
       checkPattern(rule.pattern);
       if (rule.disabled || !matches(rule.pattern, event)) continue;
       const { transform } = rule;
-      const sent = transform ? transform((path) => at(path, event)) : event;
-      for (const queue of rule.targets) queue.send(JSON.stringify(sent));
+      const sent = transform ? fillTemplate(transform, event) : JSON.stringify(event);
+      for (const queue of rule.targets) queue.send(sent);
     }
   }
 
@@ -176,6 +176,16 @@ export class EventBridgeModel {
     if (rules) return rules;
     throw new AwsError("ResourceNotFoundException", `Event bus ${bus} does not exist.`);
   }
+}
+
+/** An input transformer puts quotes around a text from the event, but escapes nothing in it. So the result may be invalid JSON. */
+function fillTemplate(transform: NonNullable<Rule["transform"]>, event: BusEvent): string {
+  const texts: string[] = [];
+  const template = transform((path) => {
+    const value = at(path, event);
+    return typeof value === "string" ? `<text-${texts.push(value) - 1}>` : value;
+  });
+  return JSON.stringify(template).replace(/<text-(\d+)>/g, (all, index) => texts[index] ?? all);
 }
 
 /** What a JSON path of plain field names and places in lists points at, such as `$.resources[0]`. */

@@ -23,7 +23,7 @@ const MOMENTS = {
   "Health event": /^AWS Health: event: /,
   "Nomad agent down": /^Nomad: its node is down/,
   "Nomad agent back": /^Nomad: its node is ready/,
-  "waiting for its turn": /^Drover: waits: the disruption budget of pool default is used up$/,
+  "waiting for its turn": /^Drover: waits: the disruption budget of pool default is used up by /,
   "waiting at the hook": /^Auto Scaling: .* is Terminating:Wait/,
   "terminate event": /^Auto Scaling: event: EC2 Instance-terminate/,
   ineligible: /^Nomad: its node is .* ineligible/,

@@ -179,7 +179,12 @@ const ports: ScalePorts = {
   failedScalings: async () => [],
   readOperations: async () => [],
   rolling: async () => new Set(),
-  control: { mode: async () => "act", modes: async () => () => "act", set: async () => undefined },
+  control: {
+    lastSweep: async () => ({}),
+    mode: async () => "act",
+    modes: async () => () => "act",
+    set: async () => undefined,
+  },
   metrics: { count() {}, seconds() {} },
   clock: { now: () => new Date(0) },
   newId: () => nodeId(0),

@@ -132,7 +132,7 @@ export async function onePass(cluster) {
       })),
     rolling: async () => new Set(cluster.rolling),
     ...cluster.ports,
-    control: { modes: async () => () => mode },
+    control: { lastSweep: async () => ({}), modes: async () => () => mode },
     metrics: { count: (name) => seen.counted.push(name), seconds() {} },
     clock: { now: () => cluster.now ?? NOW },
     newId: () => "00000000-0000-4000-8000-000000000000",

@@ -78,7 +78,7 @@ describe("the disruption budget of a pool", () => {
       expect(scenario.node(slow)?.drain).not.toBeNull();
       expect(scenario.node(third)).toMatchObject({ drain: null });
       expect((await scenario.record(third))?.waiting).toMatchObject({
-        why: "the disruption budget of pool default is used up",
+        why: expect.stringMatching(/^the disruption budget of pool default is used up by i-/),
         detail: "2 of 9 nodes are unavailable, and at most 2 may be",
       });
       await scenario.until(() => scenario.node(third)?.drain !== null, HOUR);
@@ -124,8 +124,8 @@ describe("the disruption budget of a pool", () => {
       const elsewhere = others.find((id) => ec2.get(id).zone !== zone) ?? "";
       for (const id of [second, elsewhere]) ec2.recommendRebalance(id);
       expect(await scenario.finished(elsewhere, 300)).toBe("drained");
-      expect((await scenario.record(second))?.waiting?.why).toBe(
-        `the disruption budget of zone ${zone} is used up`,
+      expect((await scenario.record(second))?.waiting?.why).toContain(
+        `the disruption budget of zone ${zone} is used up by `,
       );
       await scenario.until(() => scenario.node(second)?.drain !== null, HOUR);
       expect(scenario.lifecycleState(successor)).toBe("InService");

@@ -308,7 +308,12 @@ it("sends a finding again after the work on it has ended, even at the same momen
   };
   const keyAfter = async (record) => {
     const records = { records: async () => new Map([[world.first, record]]) };
-    const ports = { records, log: console, clock: world.clock, control: world.control };
+    const ports = {
+      records,
+      log: console,
+      clock: world.clock,
+      control: { modes: async () => () => "act" },
+    };
     const [news] = await selectNewHints(
       [finding],
       { has: () => false },

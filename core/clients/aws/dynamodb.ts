@@ -5,6 +5,7 @@ import {
   GetCommand,
   PutCommand,
   type PutCommandInput,
+  QueryCommand,
 } from "@aws-sdk/lib-dynamodb";
 import pRetry from "p-retry";
 import * as z from "zod";
@@ -202,4 +203,28 @@ export function retryOnLostRace<Value>(attempt: () => Promise<Value>): Promise<V
     randomize: true,
     shouldRetry: ({ error }) => error instanceof LostRace,
   });
+}
+
+/** All items of a partition, read consistently. */
+export async function queryPartition(
+  client: DynamoDBDocumentClient,
+  table: string,
+  partition: string,
+): Promise<Record<string, unknown>[]> {
+  const items: Record<string, unknown>[] = [];
+  let from: Record<string, unknown> | undefined;
+  do {
+    const command = new QueryCommand({
+      TableName: table,
+      KeyConditionExpression: "#pk = :partition",
+      ExpressionAttributeNames: { "#pk": TABLE.partitionKey },
+      ExpressionAttributeValues: { ":partition": partition },
+      ConsistentRead: true,
+      ExclusiveStartKey: from,
+    });
+    const page = await sdkCall("dynamodb", "dynamodb:Query", () => client.send(command));
+    items.push(...(page.Items ?? []));
+    from = page.LastEvaluatedKey;
+  } while (from);
+  return items;
 }

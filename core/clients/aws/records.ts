@@ -26,7 +26,7 @@ import { JOBS_ITEM, JobsItem } from "../../contracts/stored/jobs.ts";
 import { ModeItem, modeOf, withMode } from "../../contracts/stored/mode.ts";
 import { isRetained, NodeItem } from "../../contracts/stored/node-item.ts";
 import { RunItem, requestKey, trialStageOf } from "../../contracts/stored/run-item.ts";
-import { SweepMemory } from "../../contracts/stored/sweep-item.ts";
+import { SweepFacts } from "../../contracts/stored/sweep-item.ts";
 import {
   BREAKER_SORT_KEYS,
   BUDGET_SORT_KEY,
@@ -271,8 +271,7 @@ function breakerKey(kind: BreakerKind, group: GroupName) {
 
 /** How long a change of the mode may go unnoticed. Without the cache, each pass would read the mode as well as its record. */
 const MODE_TTL_SECONDS = 5;
-const SHARED_NODES_TTL_SECONDS = 30;
-const SharedNodes = SweepMemory.pick({ sharedNodes: true });
+const SWEEP_TTL_SECONDS = 30;
 
 /** Reads what a runbook's run requests for each node, from the run's record. */
 export function createRequests(client: DynamoDBDocumentClient, table: string): Requests {
@@ -300,7 +299,13 @@ export function createRequests(client: DynamoDBDocumentClient, table: string): R
         ...(node?.decrement && { decrement: true }),
         ...(node?.attempt && { terminate: true }),
       };
-      return { key: requestKey(item, node), asked: { ...request, run, ...more } };
+      // A roll has limits of its own, whoever has started it.
+      const rule = isNamed && item.rule;
+      return {
+        key: requestKey(item, node),
+        asked: { ...request, run, ...more },
+        ...(rule && { rule }),
+      };
     },
     async progressOf(run) {
       const { nodes = [], surge } = (await read(run)) ?? {};
@@ -333,10 +338,10 @@ export function createControl(
       // An unreadable item counts as a pause, because its writer may have intended one.
     }).catch(ifUnreadable({ mode: "pause" })),
   );
-  const shared = new TtlCache(clock, SHARED_NODES_TTL_SECONDS, () =>
+  const sweep = new TtlCache(clock, SWEEP_TTL_SECONDS, () =>
     sdkCall("dynamodb", "dynamodb:GetItem", async () => {
       const { Item } = await client.send(new GetCommand({ TableName: table, Key: SWEEP_ITEM }));
-      return Item && fromStored(SharedNodes, Item).sharedNodes;
+      return Item && fromStored(SweepFacts, Item);
     }).catch(ifUnreadable(undefined)),
   );
   const change = createSharedItems(client, table, ModeItem, "the mode");
@@ -347,7 +352,8 @@ export function createControl(
   return {
     modes,
     mode: async () => (await modes())(),
-    sharedNodes: async () => (await shared.get("all")) ?? [],
+    sharedNodes: async () => (await sweep.get("all"))?.sharedNodes ?? [],
+    lastSweep: async () => (await sweep.get("all")) ?? {},
     serverHealth: () => getServerHealth(client, table).catch(ifUnreadable(undefined)),
     set: (to) =>
       change(CONTROL_ITEM, (before) => {

@@ -261,7 +261,7 @@ const NodeResponse = Node.transform((node): NomadNode => {
       : null,
     hasDrainedItself: hasDrainedItself(node),
     isAsRegistered: isAsRegistered(node.Events ?? []),
-    eligibilitySince: eligibilitySince(node),
+    ...eligibilityHistoryOf(node),
     instanceId: instanceIdOf(node),
     datacenter: node.Datacenter,
     nodePool: node.NodePool,
@@ -296,14 +296,26 @@ function hasDrainedItself({ LastDrain, Events: events }: z.infer<typeof Node>): 
   return LastDrain?.Meta?.message === SHUTDOWN_DRAIN_MESSAGE && latest?.Message !== MADE_INELIGIBLE;
 }
 
-function eligibilitySince({ LastDrain, Events: events }: z.infer<typeof Node>): Date {
+function eligibilityHistoryOf({
+  LastDrain,
+  Events: events,
+}: z.infer<typeof Node>): Pick<NomadNode, "eligibilitySince" | "lastChange" | "isShutdownDrain"> {
+  const isShutdownDrain = LastDrain?.Meta?.message === SHUTDOWN_DRAIN_MESSAGE;
   const shutdownDrain =
-    LastDrain?.Meta?.message === SHUTDOWN_DRAIN_MESSAGE &&
-    events?.findLast(({ Message }) => DRAIN_BEGUN.test(Message));
+    isShutdownDrain && events?.findLast(({ Message }) => DRAIN_BEGUN.test(Message));
   const latest = events?.findLast(
     (each) => each !== shutdownDrain && isDrainOrEligibilityChange(each),
   );
-  return (latest ?? events?.[0])?.Timestamp ?? new Date(0);
+  return {
+    eligibilitySince: (latest ?? events?.[0])?.Timestamp ?? new Date(0),
+    ...(latest && { lastChange: changeOf(latest.Message) }),
+    ...(isShutdownDrain && { isShutdownDrain }),
+  };
+}
+
+function changeOf(message: string): NomadNode["lastChange"] {
+  if (DRAIN_BEGUN.test(message)) return "drain";
+  return message === MADE_INELIGIBLE ? "cordon" : "uncordon";
 }
 
 function isDrainOrEligibilityChange({ Message }: { readonly Message: string }): boolean {

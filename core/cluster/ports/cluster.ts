@@ -51,6 +51,10 @@ export interface NomadNode {
   readonly lastDrain: LastDrain | null;
   /** The agent drained the node on shutdown (`drain_on_shutdown`), and the node had not been cordoned before. */
   readonly hasDrainedItself: boolean;
+  /** The agent began the latest drain, at its shutdown. */
+  readonly isShutdownDrain?: true;
+  /** What happened at `eligibilitySince`; missing if Nomad has kept no such event. */
+  readonly lastChange?: "drain" | "cordon" | "uncordon";
   /** Its events show that nobody has changed its eligibility or drained it since it registered. */
   readonly isAsRegistered: boolean;
   /**

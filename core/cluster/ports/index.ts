@@ -10,7 +10,7 @@ import type { NodeItem } from "../../contracts/stored/node-item.ts";
 import type { TrialStage } from "../../contracts/stored/run-item.ts";
 import type { ServerHealth } from "../../contracts/stored/server-health.ts";
 import type { ServicesItem } from "../../contracts/stored/services.ts";
-import type { SharedNode } from "../../contracts/stored/sweep-item.ts";
+import type { SharedNode, SweepFacts } from "../../contracts/stored/sweep-item.ts";
 import type { SetupFailure } from "../../contracts/stored/table.ts";
 import type { FailedSetup } from "../../contracts/util/boot-log.ts";
 import type { Clock, Journal, Metrics, Records, Ticks } from "../../engine/ports/index.ts";
@@ -104,14 +104,16 @@ export interface Control {
   serverHealth(): Promise<ServerHealth | undefined>;
   /** The Nomad nodes whose id several instances use, as the last sweep has found them. */
   sharedNodes(): Promise<readonly SharedNode[]>;
+  /** What a recent sweep has stored about the nodes. Empty before the first sweep. */
+  lastSweep(): Promise<SweepFacts>;
   /** Sets the global mode, or the mode of a group. @returns when the new mode expires; undefined if it is permanent. */
   set(change: Parameters<typeof withMode>[1]): Promise<Date | undefined>;
 }
 
 /** What operators have asked for by runbooks. Errors are a `PortError` of system `dynamodb`. */
 export interface Requests {
-  /** @returns a run's request for the node, with the request's key; undefined if the run has none. */
-  of(run: RunId, id: NodeId): Promise<{ key: string; asked: Request } | undefined>;
+  /** @returns a run's request for the node, with the request's key and its rule of `runbooks.on`; undefined if the run has none. */
+  of(run: RunId, id: NodeId): Promise<{ key: string; asked: Request; rule?: string } | undefined>;
   /**
    * The nodes that a roll keeps cordoned for some minutes, so that allocations do not move to them. Their own allocations
    * keep running.
@@ -158,8 +160,8 @@ export interface DataInventory {
   update(revise: (stored: Inventory) => Promise<Inventory>): Promise<void>;
 }
 
-/** What a breaker counts: abandoned launches, replaced nodes, nodes just cordoned by healing, nodes that failed a probe, or nodes replaced for a failed mount. */
-export type BreakerKind = "launch" | "replace" | "cordon" | "probe" | "mount";
+/** What a breaker counts: abandoned launches, replaced nodes, nodes just cordoned by healing, nodes that failed a probe, or nodes replaced for a failed mount or by a rule of `runbooks.on`. */
+export type BreakerKind = "launch" | "replace" | "cordon" | "probe" | "mount" | "rule";
 
 export interface BreakerLimit {
   /** The maximum number of nodes within the window. */

@@ -67,7 +67,7 @@ export const Runbooks = withAliases(Fields, { mostNodes: "maxNodes" });
 export function triggeredMessage(
   { name, run, with: detail }: Trigger,
   field: (path: string) => unknown,
-): Readonly<Record<keyof EventEnvelope | "detail", unknown>> {
+): Readonly<Record<keyof EventEnvelope | "rule" | "detail", unknown>> {
   const fill = (value: unknown): unknown => {
     if (Array.isArray(value)) return value.map(fill);
     return typeof value === "string" && value.startsWith(FROM_EVENT) ? field(value) : value;
@@ -80,6 +80,7 @@ export function triggeredMessage(
     time: field("$.time"),
     source: RUNBOOK_SOURCE,
     "detail-type": run,
+    rule: name,
     detail: {
       by: `runbooks.on: ${name}`,
       id: `${name}:${field("$.id")}`,

@@ -312,7 +312,10 @@ export const NodeAnnouncementEvent = z.discriminatedUnion("detail-type", [
 export type NodeAnnouncementEvent = z.output<typeof NodeAnnouncementEvent>;
 
 /** An operator requests a runbook. run-runbook validates the detail itself, so that the requester can see what is wrong. */
-export const RunbookEvent = eventWith(z.record(z.string(), z.unknown()));
+export const RunbookEvent = eventWith(z.record(z.string(), z.unknown())).extend({
+  /** The entry of `runbooks.on`. It stands outside `detail`, which the entry's `with` can override. */
+  rule: z.string().optional(),
+});
 export type RunbookEvent = z.output<typeof RunbookEvent>;
 
 /**

@@ -148,6 +148,17 @@ export const NEWS = {
     "service-down": { says: "no healthy replica", meanwhile: LEAVES_JOB, needsYou: true },
     "service-degraded": { says: "short of replicas", meanwhile: LEAVES_JOB, needsYou: true },
     "service-recovered": { says: "the outage is over", meanwhile: FINISHED, isEnd: true },
+    "node-ineligible": {
+      says: "drained or cordoned by somebody else for an hour",
+      meanwhile: STAYS,
+      needsYou: true,
+    },
+    "rule-breaker-open": {
+      says: "a rule asks for too many replacements",
+      meanwhile:
+        "Further replacements by rules wait for the breaker's window. Healing and other requests go on.",
+      needsYou: true,
+    },
     "group-short": {
       says: "below the desired capacity",
       meanwhile: "Auto Scaling keeps trying to launch instances.",

@@ -64,6 +64,10 @@ export const FINDINGS = [
   "service-degraded",
   /** A service that was reported as down or degraded has recovered, or was stopped. */
   "service-recovered",
+  /** Somebody else has kept a node drained or cordoned for an hour. No `resolved` follows. */
+  "node-ineligible",
+  /** A rule of `runbooks.on` asks for more replacements than `heal.breaker` allows. */
+  "rule-breaker-open",
   /** These name a subject of the sweep's alarm with the same name. */
   "group-short",
   "group-unmanaged",
@@ -136,6 +140,8 @@ export const RunDetail = z.object({
     .array(RunRestart.extend({ nodeId: NodeId }))
     .readonly()
     .optional(),
+  /** At the end of a run that is no dry run: the nodes on which it has succeeded. */
+  nodes: z.array(NodeId).readonly().optional(),
   /** The outdated instances that a roll has not replaced. */
   stayed: z.array(InstanceId).readonly().optional(),
   at: Instant,

@@ -6,7 +6,7 @@ import { GroupName, InstanceId, RunId } from "../ids.ts";
 import type { FlowName } from "../names.ts";
 import { Mode } from "../stored/mode.ts";
 import { describeIssues, shorten } from "../util/issues.ts";
-import { findTypographicCharacter, redact } from "../util/text.ts";
+import { findTypographicCharacter, oneLine, redact } from "../util/text.ts";
 import { Duration } from "../util/time.ts";
 import type { AskedAction } from "./messages.ts";
 
@@ -26,6 +26,8 @@ export interface Runbook {
   readonly asks?: { readonly flow: FlowName; readonly action: AskedAction };
 }
 
+const MAX_WHY_CHARACTERS = 500;
+
 /** The `detail` fields that every runbook accepts. */
 export const COMMON_FIELDS = {
   why: z
@@ -33,7 +35,7 @@ export const COMMON_FIELDS = {
     .overwrite(redact)
     .trim()
     .min(1)
-    .max(500)
+    .max(MAX_WHY_CHARACTERS)
     .describe("The reason, as a sentence. It is recorded in the history."),
   by: z
     .string()
@@ -278,6 +280,28 @@ export function parseRunbookRequest(
   return data ? { asked: data } : { wrong: describeIssues(error) };
 }
 
+const INSTANCE_ARN = /^arn:[\w-]+:(?:ec2|ssm):[\w-]*:\d*:(?:managed-)?instance\//;
+
+/**
+ * Converts the values of AWS's events into a runbook's fields, since a rule can only copy them: an instance's ARN, a single
+ * instance in place of a list, and a reason that is too long.
+ */
+export function adaptRuleDetail(
+  detail: Readonly<Record<string, unknown>>,
+): Record<string, unknown> {
+  const { nodes, why } = detail;
+  const ids = [nodes]
+    .flat(2)
+    .map((each) => (typeof each === "string" ? each.replace(INSTANCE_ARN, "") : each));
+  const isTooLong = typeof why === "string" && redact(why).length > MAX_WHY_CHARACTERS;
+  return {
+    ...detail,
+    ...(nodes !== undefined && { nodes: [...new Set(ids)] }),
+    // The schema redacts the text again, which can lengthen a marker that was cut.
+    ...(isTooLong && { why: oneLine(why, MAX_WHY_CHARACTERS - 20) }),
+  };
+}
+
 /**
  * Validates the runbook requests in the configured triggers, except the fields whose values come from the event.
  * @returns a line for each invalid trigger.
@@ -286,7 +310,7 @@ export function triggerErrors(triggers: readonly Trigger[]): readonly string[] {
   return triggers.flatMap(({ name, run, with: detail }) => {
     const runbook = runbookOf(run);
     if (!runbook) return [`${name}: ${noSuchRunbook(run)}`];
-    const { error } = detailOf(runbook).safeParse(detail);
+    const { error } = detailOf(runbook).safeParse(adaptRuleDetail(detail));
     const issues = error?.issues.filter(({ path: [field = ""] }) => {
       const value = Object.entries(detail).find(([key]) => key === field)?.[1];
       return !JSON.stringify(value ?? null).includes(`"${FROM_EVENT}`);

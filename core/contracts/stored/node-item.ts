@@ -55,6 +55,10 @@ const IntentItem = z.object({
    * rollback, an earlier release could not parse a new reason.
    */
   scaleIn: z.boolean().optional(),
+  /** The entry of `runbooks.on` that has made the request. */
+  rule: z.string().optional(),
+  /** The weaker request that the rule's has replaced. It applies again if the rule's request fails before its end. */
+  displaced: z.object({ key: z.string(), asked: Request }).optional(),
   /** The jobs for which the request accepts downtime or data loss: `job`, `namespace/job` or `*`. */
   acceptDowntime: z.array(z.string()).readonly().optional(),
   /** The event was not delivered by AWS, but put on Drover's bus. */

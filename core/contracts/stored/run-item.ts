@@ -43,6 +43,8 @@ const RunNode = z.object({
   state: z.string().optional(),
   /** The operation's progress. `blocked`: the cause is specific to this node, so another node may go first. */
   phase: z.enum(["waiting", "blocked", "moving", "empty"]).optional(),
+  /** The key of another run's request that does all that this run asks. This run shares its result. */
+  follows: z.string().optional(),
   /** The run is finished with this node. */
   isOver: z.boolean().optional(),
   /** The operation ended differently than requested. */
@@ -125,6 +127,8 @@ export const RunItem = WorkItem.extend({
   asked: z.record(z.string(), z.unknown()).optional(),
   /** What a flow is to do with each of the nodes. */
   request: Request.omit({ run: true }).optional(),
+  /** The entry of `runbooks.on` that has started the run. */
+  rule: z.string().optional(),
   /** Why the request is refused. */
   wrong: z.string().optional(),
   /** The id of the event that started the run, as CloudTrail records it. */

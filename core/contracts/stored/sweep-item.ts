@@ -69,6 +69,32 @@ export type UnmanagedGroup = z.output<typeof UnmanagedGroup>;
 const ReportedFault = z.object({ finding: z.string(), subject: z.string() });
 export type ReportedFault = z.output<typeof ReportedFault>;
 
+/**
+ * What keeps a node ineligible: a drain by Drover, by the node's own agent at its shutdown, or by somebody else, or anybody's cordon
+ * without a drain.
+ */
+const Holder = z.enum(["drover", "agent", "others", "cordon"]);
+export type Holder = z.output<typeof Holder>;
+
+const IneligibleNodes = z.object({
+  /** When the list last had every drained node. */
+  at: Instant.optional(),
+  nodes: z
+    .array(
+      z.object({
+        instanceId: InstanceId,
+        nomadNodeId: NomadNodeId,
+        /** The raft index at which the node was read. */
+        modifyIndex: z.number(),
+        holder: Holder,
+        since: Instant,
+        isReported: z.boolean().optional(),
+      }),
+    )
+    .readonly(),
+});
+export type IneligibleNodes = z.output<typeof IneligibleNodes>;
+
 /** What one sweep stores for the next. */
 export const SweepMemory = z.object({
   nomadLeader: KnownLeader.optional(),
@@ -87,6 +113,9 @@ export const SweepMemory = z.object({
   failedScalings: z.array(FailedScaling).readonly().optional(),
   /** The flows read these, and leave such a node alone while another of its users is in service. */
   sharedNodes: z.array(SharedNode).readonly().optional(),
+  ineligible: IneligibleNodes.optional(),
+  /** The groups' instances that are, or have been, raft peers of an attached cluster. */
+  raftPeers: z.array(InstanceId).readonly().optional(),
   nodePools: z.array(KnownPool).readonly().optional(),
   missingGroups: z.array(UnmanagedGroup).readonly().optional(),
   groupsWithoutHook: z.array(UnmanagedGroup).readonly().optional(),
@@ -104,6 +133,14 @@ export const SweepMemory = z.object({
   report: SweepReport.optional(),
 });
 export type SweepMemory = z.output<typeof SweepMemory>;
+
+/** What the other functions read of it. */
+export const SweepFacts = SweepMemory.pick({
+  sharedNodes: true,
+  ineligible: true,
+  raftPeers: true,
+});
+export type SweepFacts = z.output<typeof SweepFacts>;
 
 /** The sweep's item in the table. */
 export const SweepItem = SweepMemory.extend({

@@ -148,6 +148,7 @@ export const BREAKER_SORT_KEYS = {
   cordon: "cordon-breaker",
   probe: "probe-breaker",
   mount: "mount-breaker",
+  rule: "rule-breaker",
 } as const;
 
 /** The key of the item with the nodes whose disks a job has filled. */

@@ -1,7 +1,6 @@
-import { type DynamoDBDocumentClient, QueryCommand } from "@aws-sdk/lib-dynamodb";
-import { createVersionedRecords } from "../../../core/clients/aws/dynamodb.ts";
+import type { DynamoDBDocumentClient } from "@aws-sdk/lib-dynamodb";
+import { createVersionedRecords, queryPartition } from "../../../core/clients/aws/dynamodb.ts";
 import { createJournalWriter, type JournalOptions } from "../../../core/clients/aws/records.ts";
-import { sdkCall } from "../../../core/clients/aws/sdk.ts";
 import type { RunId } from "../../../core/contracts/ids.ts";
 import { encode } from "../../../core/contracts/stored/codec.ts";
 import { RunItem, RunLine } from "../../../core/contracts/stored/run-item.ts";
@@ -26,7 +25,7 @@ export function createRuns(client: DynamoDBDocumentClient, options: JournalOptio
   const { table, retentionDays } = options;
   const daysOf = ({ patch }: RunRecord) =>
     Math.max(retentionDays, patch?.verdict === "rejected" ? REJECTION_DAYS : 0);
-  const all = async () => allReadable(RunItem, await readPartition(RUNS_PARTITION));
+  const all = async () => allReadable(RunItem, await queryPartition(client, table, RUNS_PARTITION));
   const records = createVersionedRecords<RunId, RunRecord>(client, table, {
     key,
     idOf: ({ id }) => id,
@@ -45,27 +44,8 @@ export function createRuns(client: DynamoDBDocumentClient, options: JournalOptio
     [TABLE.partitionKey]: runPartition(line.run),
   }));
 
-  async function readPartition(partition: string): Promise<Record<string, unknown>[]> {
-    const items: Record<string, unknown>[] = [];
-    let from: Record<string, unknown> | undefined;
-    do {
-      const command = new QueryCommand({
-        TableName: table,
-        KeyConditionExpression: "#pk = :partition",
-        ExpressionAttributeNames: { "#pk": TABLE.partitionKey },
-        ExpressionAttributeValues: { ":partition": partition },
-        ConsistentRead: true,
-        ExclusiveStartKey: from,
-      });
-      const page = await sdkCall("dynamodb", "dynamodb:Query", () => client.send(command));
-      items.push(...(page.Items ?? []));
-      from = page.LastEvaluatedKey;
-    } while (from);
-    return items;
-  }
-
   async function readLines(partition: string): Promise<Record<string, unknown>[]> {
-    const items = await readPartition(partition);
+    const items = await queryPartition(client, table, partition);
     return items.filter((item) => String(item[TABLE.sortKey]).startsWith(JOURNAL_SORT_KEY_PREFIX));
   }
 

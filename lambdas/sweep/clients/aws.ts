@@ -152,10 +152,13 @@ export function createSweepInstancesClient(client: EC2Client): SweepInstancesCli
         "private-ip-address",
         addresses,
         states,
-        readAddresses,
+        (instance) => ({ id: InstanceId.parse(instance.InstanceId), own: readAddresses(instance) }),
       );
-      const requested = new Set(addresses);
-      return new Set(found.flat().filter((address) => requested.has(address)));
+      const users = addresses.map(
+        (address) =>
+          [address, found.flatMap(({ id, own }) => (own.includes(address) ? id : []))] as const,
+      );
+      return new Map(users.filter(([, ids]) => ids.length > 0));
     },
     async impairedOrScheduled() {
       const found = await Promise.all(STATUS_FILTERS.map((filter) => listStatuses(client, filter)));

@@ -5,13 +5,19 @@ import {
   type QueryCommandInput,
 } from "@aws-sdk/lib-dynamodb";
 import type * as z from "zod";
-import { createSharedItems } from "../../../core/clients/aws/dynamodb.ts";
+import { createSharedItems, queryPartition } from "../../../core/clients/aws/dynamodb.ts";
 import { readNodeRecords } from "../../../core/clients/aws/records.ts";
 import { sdkCall } from "../../../core/clients/aws/sdk.ts";
 import { type HintQueues, queueOf, sendMessages } from "../../../core/clients/aws/sqs.ts";
 import { NodeItem } from "../../../core/contracts/stored/node-item.ts";
+import { RunItem } from "../../../core/contracts/stored/run-item.ts";
 import { SweepItem, type SweepMemory } from "../../../core/contracts/stored/sweep-item.ts";
-import { SWEEP_ITEM, TABLE, UNFINISHED_PARTITIONS } from "../../../core/contracts/stored/table.ts";
+import {
+  RUNS_PARTITION,
+  SWEEP_ITEM,
+  TABLE,
+  UNFINISHED_PARTITIONS,
+} from "../../../core/contracts/stored/table.ts";
 import { addSeconds, Instant } from "../../../core/contracts/util/time.ts";
 import type { Clock } from "../../../core/engine/ports/index.ts";
 import { allReadable, ifUnreadable } from "../../../core/engine/stored.ts";
@@ -25,6 +31,12 @@ export function createSweepRecordsClient(
   return {
     overdue: (before, limit) => findOverdueTicks(client, table, before, limit),
     records: (ids) => readNodeRecords(client, table, ids),
+    async cordonedByRolls() {
+      const runs = allReadable(RunItem, await queryPartition(client, table, RUNS_PARTITION));
+      return runs.flatMap(
+        ({ cordon }) => cordon?.nodes.map(({ nomadNodeId }) => nomadNodeId) ?? [],
+      );
+    },
   };
 }
 

@@ -56,6 +56,7 @@ describe("what a real Nomad answered", () => {
       drivers: {},
       hasDrainedItself: false,
       isAsRegistered: false,
+      lastChange: "drain",
       eligibilitySince: new Date("2026-11-22T16:56:29.788Z"),
       createIndex: 9,
     });

@@ -5,6 +5,7 @@ import { join } from "node:path";
 import { Aspects, CfnParameter, Fn, Stack, Tags, Validations } from "aws-cdk-lib";
 import { Template } from "aws-cdk-lib/assertions";
 import { AutoScalingGroup } from "aws-cdk-lib/aws-autoscaling";
+import { Metric } from "aws-cdk-lib/aws-cloudwatch";
 import {
   InstanceType,
   LaunchTemplate,
@@ -127,6 +128,28 @@ it("DroverAutomation tells the functions the servers' group and their VPC", () =
     vpc: { id: "vpc-Own-Suffix" },
     consul: { servers: { group: expect.stringContaining("Batch") } },
   });
+});
+
+it("runbooks.on takes the app's own group and alarm, which only the rule gets", () => {
+  const app = lightApp();
+  const { stack, add } = imported(app);
+  const group = existingCluster(new Stack(app, "Cluster", { env })).web.autoScalingGroupName;
+  const metric = new Metric({ namespace: "Shop", metricName: "Errors" });
+  const { alarmArn } = metric.createAlarm(stack, "Errors", { threshold: 1, evaluationPeriods: 1 });
+  const pattern = { source: ["aws.cloudwatch"], resources: [alarmArn] };
+  add({
+    runbooks: {
+      on: [{ name: "roll", pattern, run: "Roll Group", with: { group, why: "errors" } }],
+    },
+  });
+  const template = Template.fromStack(stack);
+  const rule = template.findResources("AWS::Events::Rule", {
+    Properties: { Description: "roll starts the runbook Roll Group" },
+  });
+  expect(JSON.stringify(rule)).toMatch(/"Fn::GetAtt":\["Errors\w+","Arn"\].*RefWeb/);
+  expect(JSON.stringify(template.findResources("AWS::Lambda::Function"))).not.toMatch(
+    /RefWeb|"Errors/,
+  );
 });
 
 describe.each([
