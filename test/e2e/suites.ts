@@ -23,6 +23,7 @@ const HANDS_OFF = real(
   "failed-scaling",
   "autoscaling",
   "existing-cluster",
+  "operators-drain",
 );
 const CONTRACTS = real("nomad-contract", "consul-contract");
 const SERVERS = real("servers", "long-outage", "found-servers");

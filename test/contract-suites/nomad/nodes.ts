@@ -97,6 +97,22 @@ export function nodeContract(cluster: () => Cluster): void {
       await tidyUp(cluster(), []);
     });
 
+    test("have no event for the end of a completed drain, and forget who drained them at a shutdown", async () => {
+      const nomad = clientOf(cluster());
+      const [, { id }] = cluster().nodes;
+      const drain = async (meta) => {
+        await nomad.drain(id, { deadlineNanoseconds: -1, ignoreSystemJobs: false, meta });
+        await cluster().until(async () => (await nomad.node(id))?.drain === null, 15);
+      };
+      await drain({ by: "an operator" });
+      await nomad.endDrain(id);
+      expect(await nomad.node(id)).toMatchObject({ eligible: true, lastChange: "drain" });
+      await drain({ message: "shutting down" });
+      const { lastDrain, lastChange, isShutdownDrain } = await nomad.node(id);
+      expect([lastDrain.meta.by, lastChange, isShutdownDrain]).toEqual([undefined, "drain", true]);
+      await tidyUp(cluster(), []);
+    });
+
     test("that Nomad does not know are undefined to every call, and have no allocations", async () => {
       const nomad = clientOf(cluster());
       const request = { deadlineNanoseconds: 6e10, ignoreSystemJobs: false, meta: {} };

@@ -21,6 +21,8 @@ export interface RealNomad {
   readonly nodeIds: readonly string[];
   /** Kills a client agent without a word, as when its machine dies. Its tasks die too. */
   killClient(index: number): Promise<void>;
+  /** Asks a client agent to shut down gracefully, as systemd does. */
+  interruptClient(index: number): void;
   /** Starts a killed client agent again, with its data directory and so with its node id. */
   startClient(index: number): Promise<void>;
   /** Restarts the agent of an instance's client, whose tasks run on. */
@@ -126,6 +128,7 @@ export async function startRealNomad(options: {
         await agent?.kill();
         if (agent) await killAllUnder(join(directory, agent.name));
       },
+      interruptClient: (index) => clients[index].agent.interrupt(),
       async startClient(index) {
         const client = clients[index];
         if (!client) throw new Error(`there is no client ${index}`);
@@ -222,6 +225,7 @@ interface Agent extends ReturnType<typeof watchProcess> {
   readonly rpcPort: number;
   /** Starts it again after `kill`, with its ports and its data. */
   launch(): void;
+  interrupt(): void;
 }
 
 /** A server with ACLs. */
@@ -286,6 +290,8 @@ async function startClientAgent(
       ...more,
       meta: { ...ANY_DISK.meta, ...more.meta },
     },
+    // Without this, an agent ignores `drain_on_shutdown`.
+    leave_on_interrupt: "drain_on_shutdown" in more,
     vault: { enabled: true, address: vaultAddress },
     plugin: [{ raw_exec: [{ config: [{ enabled: true }] }] }],
   };
@@ -352,14 +358,14 @@ async function startAgent(
   await writeFile(file, JSON.stringify({ ...base, ...config }));
   // A CA bundle of the AWS SDK's makes Nomad's EC2 fingerprint fail at start.
   const { AWS_CA_BUNDLE: _bundle, ...own } = process.env;
-  const run = () =>
-    watchProcess(
-      spawn(bin, ["agent", "-config", file], {
-        cwd: home,
-        env: { ...own, ...environment },
-        stdio: ["ignore", "pipe", "pipe"],
-      }),
-    );
+  const run = () => {
+    const child = spawn(bin, ["agent", "-config", file], {
+      cwd: home,
+      env: { ...own, ...environment },
+      stdio: ["ignore", "pipe", "pipe"],
+    });
+    return { ...watchProcess(child), interrupt: () => void child.kill("SIGINT") };
+  };
   const address = `http://127.0.0.1:${http}`;
   const launch = () => void Object.assign(agent, run());
   const agent: Agent = { ...run(), name, address, rpcPort: rpc ?? 0, launch };

@@ -1,0 +1,92 @@
+import { execFile } from "node:child_process";
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { expect, onTestFinished, vi } from "vitest";
+import { ENVIRONMENT } from "../../../core/contracts/names.ts";
+import { NODE_COMPILE_CACHE, startCliWorld } from "../../helpers/cli.ts";
+import { deployFile } from "../../helpers/deploy-file.ts";
+import { REPOSITORY } from "../../helpers/samples.ts";
+import { program } from "../machinery/programs.ts";
+import { startPrivateNomad } from "./private-nomad.ts";
+import { realNomadAgents } from "./real-nomad.ts";
+
+/** AWS is the model, so two commands have stand-ins: `drover deploy` starts the functions in this process, and `aws` calls the model. */
+const SHELL = `set -euo pipefail
+nomad() { "${program("nomad")}" "$@"; }
+aws() { echo "aws $*" >>requests; }
+drover() { if [ "$*" = deploy ]; then echo deploy >>requests; else "${process.execPath}" "${REPOSITORY}/bin/drover.ts" "$@"; fi; }
+`;
+
+/** A team's cluster, and an empty folder with a shell in which Nomad's CLI works. @param client more of each agent's `client` block. */
+export async function startTeam(instances: string[], client = {}) {
+  vi.stubEnv("AWS_REGION", "eu-central-1");
+  for (const name of ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"]) vi.stubEnv(name, "local");
+  const folder = mkdtempSync(join(tmpdir(), "drover-first-steps-"));
+  const world = await startCliWorld({
+    autoScaling: { proceedSeconds: 0 },
+    ec2: { shuttingDownSeconds: 1 },
+  });
+  const { aws } = world.cluster;
+  world.cluster.addGroup({ name: "nomad-clients", instances, withoutNode: instances, hooks: [] });
+  const nodes = instances.map((id) => ({
+    instanceId: id,
+    name: id,
+    client,
+    zone: aws.ec2.get(id).zone,
+  }));
+  const nomad = await startPrivateNomad(program("nomad"), folder, nodes);
+  const failures = [];
+  const agents = realNomadAgents(aws, { ...nomad, nodes }, (error) => failures.push(error));
+  for (const [name, value] of Object.entries(world.environment)) vi.stubEnv(name, value);
+  let functions: ReturnType<typeof deployFile> | undefined;
+  onTestFinished(async () => {
+    const unexpected = [...failures];
+    agents.close();
+    await functions?.stop();
+    await world.stop();
+    await nomad.stop();
+    vi.unstubAllEnvs();
+    rmSync(folder, { recursive: true });
+    expect(unexpected).toEqual([]);
+  });
+
+  const env = { ...process.env, ...nomad.shell, NODE_COMPILE_CACHE, NO_COLOR: "1" };
+  const bash = (command: string) =>
+    new Promise((resolve) =>
+      execFile("bash", ["-c", SHELL + command], { cwd: folder, env }, (error, out, errors) =>
+        resolve({ code: error?.code ?? 0, text: out + errors }),
+      ),
+    );
+
+  async function run(command: string): Promise<string> {
+    const requests = join(folder, "requests");
+    writeFileSync(requests, "");
+    const isDoctor = command.startsWith("drover doctor");
+    if (isDoctor)
+      await expect
+        .poll(async () => (await bash(command)).text, { interval: 3_000 })
+        .not.toContain("no sweep has finished");
+    const { code, text } = await bash(command);
+    // The doctor's 2 means that something could not be checked: the model lacks some of AWS's services.
+    expect(isDoctor ? [0, 2] : [0], `${command}\n${text}`).toContain(code);
+    const request = readFileSync(requests, "utf8").trim();
+    if (request === "deploy") {
+      await functions?.stop();
+      functions = deployFile(
+        world,
+        join(folder, "drover.yaml"),
+        world.environment[ENVIRONMENT.table],
+        5,
+      );
+    } else if (request) {
+      const [, id] =
+        /^aws autoscaling terminate-instance-in-auto-scaling-group --instance-id (\S+) --no-should-decrement-desired-capacity$/.exec(
+          request,
+        );
+      aws.autoScaling.terminateInstance(id, false);
+    }
+    return text;
+  }
+  return { nomad, agents, aws, folder, run };
+}
