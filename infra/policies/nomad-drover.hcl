@@ -11,7 +11,7 @@ operator {
 
 # Anything narrower than read-job everywhere hides allocations. With a smoke job, add "submit-job" in its namespace.
 # scale-job gives a task group with drover_surge in its meta a second copy while it moves.
-# alloc-lifecycle stops single allocations: for disruption.rebalance, and for a replica that keeps failing its checks.
+# alloc-lifecycle stops single allocations: for disruption.rebalance, a replica that keeps failing its checks, and batch runs in a drain.
 namespace "*" {
   capabilities = ["read-job", "scale-job", "alloc-lifecycle"]
 }

@@ -19,6 +19,8 @@ const { positionals, values: flags } = parseArgs({
     "nomad-ms": { type: "string" },
     binpack: { type: "boolean" },
     "fixed-size": { type: "boolean" },
+    busy: { type: "boolean" },
+    "no-roll": { type: "boolean" },
     routes: { type: "boolean" },
   },
 });

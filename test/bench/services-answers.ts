@@ -18,6 +18,7 @@ function unread(count: number, value: unknown = "") {
 export const UNREAD = {
   event: unread(20),
   allocation: unread(14),
+  evaluation: unread(35),
   job: unread(110),
   node: unread(50),
 };

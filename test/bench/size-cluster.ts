@@ -4,6 +4,7 @@ import { introductionsPath, nomadDatacenter } from "../../core/contracts/config/
 import { machineHooksOf } from "../../core/contracts/config/hooks.ts";
 import { certificatePaths } from "../../core/contracts/stored/certificates.ts";
 import { addSeconds } from "../../core/contracts/util/time.ts";
+import type { Clock } from "../../core/engine/ports/index.ts";
 import { modelSurroundings } from "../../local/in-process.ts";
 import { startServerFunctions } from "../../local/servers/deployment.ts";
 import { SHIPPED } from "../helpers/whole-cluster.ts";
@@ -12,9 +13,10 @@ import { ATTRIBUTES, UNREAD } from "./services-answers.ts";
 
 /** The replicas of the four jobs that there are for each node. */
 const COUNTS = [1, 2, 3, 9];
+export const NODE_RESOURCES = { cpu: 2_000, memoryMb: 6_000, diskMb: 60_000 };
 
-/** production.yaml with one pool at its maximum size, whose nodes have joined long ago and are three quarters full. */
-export async function clusterOf(nodes: number) {
+/** production.yaml with one pool at its maximum size, whose nodes have joined long ago and by default are three quarters full. */
+export async function clusterOf(nodes: number, counts: readonly number[] = COUNTS) {
   const written = parse(SHIPPED.production());
   written.cluster.pools = [{ ...written.cluster.pools[0], maxSize: nodes }];
   written.platform.ingress.pool = "default";
@@ -38,7 +40,7 @@ export async function clusterOf(nodes: number) {
     ...{ instances: nodes, minSize: 3, maxSize: nodes, hooks: machineHooksOf("clients") },
     image: {
       datacenter: nomadDatacenter(config),
-      resources: { cpu: 2_000, memoryMb: 6_000, diskMb: 60_000 },
+      resources: NODE_RESOURCES,
     },
   });
   const { requests } = certificatePaths(introductionsPath(config.name));
@@ -47,23 +49,26 @@ export async function clusterOf(nodes: number) {
   for (const id of ids)
     Object.assign(aws.ec2.get(id), { launchedAt: addSeconds(clock.now(), -2 * 86_400) });
   await clock.advance(10);
-  for (let n = 0; n < COUNTS.length * nodes; n++)
-    nomad.registerJob({ id: `service-${n}`, count: COUNTS[n % COUNTS.length], check: true });
+  for (let n = 0; n < counts.length * nodes; n++)
+    nomad.registerJob({ id: `service-${n}`, count: counts[n % counts.length], check: true });
   await clock.advance(120);
   return { world, surroundings };
 }
 
-/** Gives the model's answers the pages and about the sizes of a real Nomad's. Lists are made once, since nothing changes. */
-export function likeRealNomad(): (
-  model: Transport,
-  request: Parameters<Transport["send"]>[0],
-) => Promise<HttpResponse> {
+/** Gives the model's answers the pages and about the sizes of a real Nomad's. A list is made once while nothing changes. */
+export function likeRealNomad(
+  clock: Clock,
+): (model: Transport, request: Parameters<Transport["send"]>[0]) => Promise<HttpResponse> {
   const lists = new Map<string, { answer: HttpResponse; entries: string[] }>();
+  let madeAt = 0;
   return async (model, request) => {
+    if (request.method !== "GET" || madeAt !== clock.now().getTime()) lists.clear();
+    madeAt = clock.now().getTime();
     const { pathname, searchParams: query } = new URL(request.path, "http://nomad");
     const from = Number(query.get("next_token"));
     const perPage = Number(query.get("per_page"));
-    for (const name of ["next_token", "per_page"]) query.delete(name);
+    // The model itself cuts a list of the newest.
+    if (!query.has("reverse")) for (const name of ["next_token", "per_page"]) query.delete(name);
     const key = `${pathname}?${query}`;
     if (!lists.has(key)) {
       const answer = await model.send({ ...request, path: key });
@@ -87,6 +92,7 @@ function padded(value): string {
   for (const { Events } of Object.values(value.TaskStates ?? {}))
     for (const event of Events) Object.assign(event, UNREAD.event);
   if (value.NodeResources) Object.assign(value.Attributes ?? {}, ATTRIBUTES);
+  if (value.FailedTGAllocs) return JSON.stringify({ ...value, ...UNREAD.evaluation });
   const kind = value.Drivers ? "node" : Array.isArray(value.TaskGroups) ? "job" : "allocation";
   return JSON.stringify({ ...value, ...UNREAD[kind] });
 }

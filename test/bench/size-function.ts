@@ -35,6 +35,14 @@ globalThis.setTimeout = (action, milliseconds = 0) => {
   timers.add(timer);
   return timer;
 };
+let immediates = 0;
+globalThis.setImmediate = (action, ...args) => {
+  immediates++;
+  return nodeTimers.setImmediate(() => {
+    immediates--;
+    action(...args);
+  });
+};
 // middy imports the timer of the invocation's timeout.
 Object.assign(nodeTimers, { setTimeout, clearTimeout });
 syncBuiltinESMExports();
@@ -114,8 +122,9 @@ async function invoke(event, at: number) {
       hasFailed = result;
     });
   for (await turn(); hasFailed === undefined; await turn()) {
+    // Some clients gather their requests until the next turn, which has to come before time is skipped.
     if (open.size > 0) await Promise.allSettled(open);
-    else runNextTimers();
+    else if (immediates === 0) runNextTimers();
   }
   return {
     calls,

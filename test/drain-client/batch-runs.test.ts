@@ -1,7 +1,9 @@
 // Nomad runs a batch job again when its node is lost. A drain's deadline must not leave the run worse off.
 import { describe, expect, it } from "vitest";
+import { JobBody, jobOf } from "../../core/clients/nomad/task-groups.ts";
 import { METRICS } from "../../core/contracts/names.ts";
 import { PortError } from "../../core/engine/ports/index.ts";
+import { deferForRuns } from "../../lambdas/drain-client/batch-runs.ts";
 import type { JobInput } from "../../local/nomad/state.ts";
 import { type AroundCall, aroundPortCalls } from "../helpers/crash.ts";
 import { expectBatchRerun, expectBatchStopped, secondsBetween } from "../helpers/expect-drained.ts";
@@ -90,6 +92,19 @@ describe.each([
   });
 });
 
+it.each([
+  ["5 s", 60, undefined, 5],
+  ["half of the instance's last seconds", 4, undefined, 2],
+  ["no more than a running drain has left", 60, 3, 3],
+])("the scheduler gets %s", async (_, leftSeconds, drainSeconds, expected) => {
+  const at = (seconds: number): Date => new Date(seconds * 1_000);
+  const run = { jobType: "batch", desiredStatus: "run", clientStatus: "running", outline: {} };
+  const record = { deadlineAt: at(leftSeconds) };
+  const pass = { now: at(0), plan: { class: "forced" }, record, allocations: [run] };
+  const node = { eligible: true, drain: drainSeconds && { forceAt: at(drainSeconds) } };
+  expect(await deferForRuns(pass, node, at(0))).toEqual(at(expected));
+});
+
 it("stops the other allocations as soon as Nomad has acted on the stop", async () => {
   const { scenario, run } = await withBuild({ drain: AT_ONCE }, { stopTakesSeconds: 15 });
   scenario.scaleIn();
@@ -115,6 +130,32 @@ it.each<[string, Partial<JobInput>]>([
   nomad.stopAllocation = () => expect.fail("Drover has stopped it");
   scenario.scaleIn();
   await expectBatchStopped(scenario);
+});
+
+it("`prevent_reschedule_on_lost` forbids replacement, too", () => {
+  const body = JobBody.parse({ TaskGroups: [{ Name: "g", PreventRescheduleOnLost: true }] });
+  const { groups } = jobOf({ namespace: "default", jobId: "build" }, body);
+  expect(groups).toMatchObject([{ isNeverReplaced: true }]);
+});
+
+it("keeps the replacement off a node that an operator has made eligible again", async () => {
+  const { scenario, nomad, setOthersEligible } = await withBuild({
+    drain: { ...LATER, pollSeconds: 60 },
+  });
+  setOthersEligible(false);
+  await scenario.scaleInAndBegin();
+  nomad.writes.drain(scenario.node(), null, { markEligible: true, meta: null });
+  // Nomad is away during the lead, so the drain is due at once.
+  nomad.faults.set("away");
+  scenario.clock.at(scenario.drainEnds()[0], () => nomad.faults.clear());
+  const stop = nomad.stopAllocation.bind(nomad);
+  const wasEligible: boolean[] = [];
+  nomad.stopAllocation = (run) => {
+    wasEligible.push(scenario.node().eligible);
+    stop(run);
+  };
+  await scenario.finished();
+  expect(wasEligible).toEqual([false]);
 });
 
 it("replaces the run of another client on the same instance", async () => {
@@ -151,6 +192,17 @@ describe("without free capacity", () => {
     nomad.state.batchRules = "1.7";
     setOthersEligible(true);
     await expectBatchStopped(scenario);
+  });
+
+  it("the owner is told if the run has not ended at the deadline", async () => {
+    const { scenario, setOthersEligible } = await withBuild(
+      { drain: AT_ONCE },
+      { shutdownDelaySeconds: 60 },
+    );
+    setOthersEligible(false);
+    scenario.scaleIn();
+    await scenario.finished();
+    expect((await scenario.record()).finished.why).toContain("a batch job was stopped");
   });
 
   it("the owner is told if the queue can't be read", async () => {

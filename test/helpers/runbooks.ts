@@ -59,10 +59,11 @@ export function ask(
   { cluster }: Pick<Scenario, "cluster">,
   runbook: string,
   detail: Readonly<Record<string, unknown>>,
+  bus = BUS,
 ): RunId {
   const [entry] = cluster.aws.eventBridge.putEvents([
     {
-      EventBusName: BUS,
+      EventBusName: bus,
       Source: RUNBOOK_SOURCE,
       DetailType: runbook,
       Detail: JSON.stringify({ why: "a test", ...detail }),

@@ -58,7 +58,7 @@ outsideGate(() =>
 
 describe("beside a long queue that keeps changing", () => {
   /** The nodes are full, and the runs fit on none. It returns just after a scheduled pass. */
-  async function withQueue(runs = 600) {
+  async function withQueue(nodePool = "default") {
     const world = new RealLimits({
       nodes: 3,
       slots: 5,
@@ -68,8 +68,8 @@ describe("beside a long queue that keeps changing", () => {
     const { nomad, aws } = world.cluster;
     await world.startServices(5);
     const dispatch = (n: unknown) =>
-      nomad.registerJob({ id: `ci/dispatch-${n}`, type: "batch", memoryMb: 99_000 });
-    for (let n = 0; n < runs; n++) dispatch(`first${n}`);
+      nomad.registerJob({ id: `ci/dispatch-${n}`, type: "batch", memoryMb: 99_000, nodePool });
+    for (let n = 0; n < 600; n++) dispatch(`first${n}`);
     every(world, 5, dispatch);
     await world.clock.advance(95);
     const downloads: string[] = [];
@@ -96,15 +96,20 @@ describe("beside a long queue that keeps changing", () => {
   });
 
   outsideGate(() =>
-    it("a roll ends, downloads the queue once a minute, and does not store it", async () => {
-      const { world, downloads } = await withQueue();
-      world.roll({ settle: "1m" });
-      const seconds = await world.wait(() => {
-        expect(world.run?.cordon).toBeUndefined();
-        return world.run?.finished;
-      }, 3_600);
-      expect(world.run.finished.outcome).toBe("done");
-      expect(downloads.filter((by) => by === "run-runbook").length).toBeLessThan(seconds / 60 + 1);
-    }),
+    it.each(["default", "other"])(
+      "a roll ends, and neither polls nor stores a queue in pool %s",
+      async (pool) => {
+        const { world, downloads } = await withQueue(pool);
+        world.roll({ settle: "1m" });
+        const seconds = await world.wait(() => {
+          expect(world.run?.cordon?.blockedJobs ?? []).toEqual([]);
+          return world.run?.finished;
+        }, 3_600);
+        expect(world.run.finished.outcome).toBe("done");
+        expect(downloads.filter((by) => by === "run-runbook").length).toBeLessThan(
+          seconds / 60 + 1,
+        );
+      },
+    ),
   );
 });
