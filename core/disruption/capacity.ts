@@ -67,6 +67,22 @@ export async function readPlacement(
   return placement;
 }
 
+/** The demands that would each fit on another eligible node, if nothing else took the capacity. */
+export async function readPlaceable(
+  subject: Subject,
+  node: NomadNode,
+  demands: readonly Demand[],
+): Promise<Demand[]> {
+  const others = await readOthers(subject, node, demands);
+  const ids = others.flatMap(({ id, eligible }) => (eligible ? id : [])).slice(0, MAX_HOSTS);
+  let open = demands;
+  for (let from = 0; from < ids.length && open.length > 0; from += HOSTS_AT_ONCE) {
+    const hosts = await readHosts(subject, ids.slice(from, from + HOSTS_AT_ONCE));
+    open = open.filter((demand) => hosts.every((host) => whyInfeasible(demand, host)));
+  }
+  return demands.filter((demand) => !open.includes(demand));
+}
+
 /** Runs `placeableElsewhere` on all other nodes. There is no host limit, because an unread node could take the job without its data. */
 export async function readPlaceableElsewhere(
   subject: Subject,

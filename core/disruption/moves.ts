@@ -194,12 +194,15 @@ function keptStrategy(
   return isAlone ? keptRestartStrategy(service.group, policy) : blocked("last-replica");
 }
 
-function servesOn(nodeId: NomadNodeId, service: Service): boolean {
+export function servesOn(nodeId: NomadNodeId, service: Service): boolean {
   return mayServe(service).some((replica) => replica.nodeId === nodeId);
 }
 
 /** Whether a healthy replica is left at every moment of the drain. */
-function survives({ nodeId, leaving }: Snapshot, service: Service): boolean {
+export function survives(
+  { nodeId, leaving }: Pick<Snapshot, "nodeId" | "leaving">,
+  service: Service,
+): boolean {
   const { group, replicas, healthy } = service;
   if (!servesOn(nodeId, service)) return true;
   const elsewhere = healthy.filter((replica) => replica.nodeId !== nodeId);

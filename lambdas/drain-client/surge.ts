@@ -27,6 +27,9 @@ import { type Pass, PERSIST_BEFORE_ACTING } from "../../core/nodes/pass.ts";
 import type { DrainPass, Surge } from "./state.ts";
 import { forgetSurge, noteHarm, planSurge } from "./state.ts";
 
+/** A service that this pass has read. `fits`: a placement has already found the capacity for its surge. */
+export type KnownService = Service & { readonly fits?: boolean };
+
 /** This operation's stored surge of a task group, if there is one. */
 export function surgeOf({ record }: Pass, ref: GroupRef): Surge | undefined {
   return record.progress.surges?.find((each) => isSameGroup(each, ref));
@@ -35,9 +38,14 @@ export function surgeOf({ record }: Pass, ref: GroupRef): Surge | undefined {
 /**
  * Scales each task group that surges from 1 to 2. Nomad itself stops an allocation before it starts the replacement
  * (hashicorp/nomad#5916).
+ * @param known the node's services, if this pass has read them with their checks.
  * @returns what to wait for; undefined when the drain may begin.
  */
-export async function raiseCounts(pass: DrainPass, node: NomadNode): Promise<string | undefined> {
+export async function raiseCounts(
+  pass: DrainPass,
+  node: NomadNode,
+  known?: readonly KnownService[],
+): Promise<string | undefined> {
   const single = (await readAllocations(pass, node.id)).filter((each) => {
     const { jobType, outline } = each;
     if (jobType !== "service" || !isRunning(each)) return false;
@@ -53,7 +61,10 @@ export async function raiseCounts(pass: DrainPass, node: NomadNode): Promise<str
   const needsChecks: NeedsChecks = (_replica, { group }) =>
     surgeOf(pass, refOf(group)) !== undefined ||
     singleReplicaStrategy(group, pass.policies.disruption).how === "surge";
-  for (const service of await readServices(pass, single, needsChecks)) {
+  const services =
+    known?.filter(({ own }) => own.some((each) => single.includes(each))) ??
+    (await readServices(pass, single, needsChecks));
+  for (const service of services) {
     const why = await raise(pass, node, service);
     if (why) waits.add(why);
   }
@@ -63,7 +74,7 @@ export async function raiseCounts(pass: DrainPass, node: NomadNode): Promise<str
 async function raise(
   pass: DrainPass,
   node: NomadNode,
-  service: Service,
+  service: KnownService,
 ): Promise<string | undefined> {
   const { job, group, healthy, replicas } = service;
   const name = jobName(group);
@@ -129,12 +140,13 @@ function withoutSurge(pass: DrainPass, job: JobRef, why: string): string | undef
 async function findSurgeBlocker(
   pass: Pass,
   node: NomadNode,
-  service: Service,
+  service: KnownService,
 ): Promise<string | undefined> {
   const { group } = service;
   if (!(await pass.ports.nomad.mayScale(group.namespace))) {
     return `the Nomad token lacks scale-job in namespace ${group.namespace}`;
   }
+  if (service.fits) return undefined;
   const demands = demandsOf(service, pass.policies.disruption);
   return (await readPlacement(pass, node, demands)).unplaced[0]?.why;
 }

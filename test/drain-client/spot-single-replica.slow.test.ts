@@ -137,8 +137,8 @@ describe("a single replica without capacity", () => {
     expect(world.count("shop")).toBe(1);
   });
 
-  it("is stopped at once if no node is on the way", async () => {
-    expect(await drainDelay(await spotPool({ instances: 1 }, SHOP))).toBeLessThan(AT_ONCE);
+  it("serves until it must stop, although no node is on the way", async () => {
+    expect(await drainDelay(await spotPool({ instances: 1 }, SHOP))).toSatisfy(between(88, 93));
   });
 
   it("does not hold up a service that could move", async () => {
