@@ -1,6 +1,7 @@
 import { DRAIN_META_KEY } from "../contracts/names.ts";
 import type { Holder, IneligibleNodes } from "../contracts/stored/sweep-item.ts";
 import { addSeconds } from "../contracts/util/time.ts";
+import { ifUnreadable } from "../engine/stored.ts";
 import type { NomadNode, PooledNode } from "./ports/cluster.ts";
 import type { Roster } from "./roster.ts";
 import type { Subject } from "./subject.ts";
@@ -30,15 +31,48 @@ export function holderOf(node: NomadNode, seen: IneligibleNodes | undefined): Ho
 }
 
 /**
- * The roster without the nodes that healing leaves alone, because somebody else has drained them. They are no evidence of an outage,
+ * The roster without the nodes that healing leaves alone, because somebody else has drained them, or for their data. They are no evidence of an outage,
  * and delay no repair.
  */
-export async function withoutSparedNodes({ ports }: Subject, roster: Roster): Promise<Roster> {
+export async function withoutSparedNodes(subject: Subject, whole: Roster): Promise<Roster> {
+  const roster = await withoutKeptNodes(subject, whole);
   if (roster.nodes.every(({ eligible }) => eligible)) return roster;
-  const { ineligible } = await ports.control.lastSweep();
+  const { ineligible } = await subject.ports.control.lastSweep();
   const isSpared = ({ id, eligible }: PooledNode): boolean =>
     !eligible && drainedByOthers(ineligible).some(({ nomadNodeId }) => nomadNodeId === id);
   return { ...roster, nodes: roster.nodes.filter((node) => !isSpared(node)) };
+}
+
+/** Outlasts the pause between two of healing's operations on a node that stays down. */
+const KEPT_VALID_SECONDS = 3 * 3_600;
+/** Each record costs a request. */
+const MAX_KEPT_READS = 25;
+
+/** The roster without the other down nodes that healing keeps for their data, and has reported. They may stay for days. */
+export async function withoutKeptNodes(
+  { ports, nodeId, now }: Subject,
+  roster: Roster,
+): Promise<Roster> {
+  const { nodes, serving, instanceOf } = roster;
+  const up = new Set<string | undefined>(
+    nodes.filter(({ status }) => status === "ready").map(instanceOf),
+  );
+  const isDown = (id: string): boolean => serving.has(id) && !up.has(id) && id !== nodeId;
+  if (![...serving].some(isDown)) return roster;
+  const withData = [...(await ports.inventory.read()).keys()]
+    .filter(isDown)
+    .slice(0, MAX_KEPT_READS);
+  const records = await Promise.all(
+    withData.map((id) => ports.nodes.get(id).catch(ifUnreadable(undefined))),
+  );
+  const kept = withData.filter((_, index) => {
+    const at = records[index]?.progress.heal?.keptForDataAt;
+    return at && now < addSeconds(at, KEPT_VALID_SECONDS);
+  });
+  const left = nodes.filter((node) => !kept.some((id) => id === instanceOf(node)));
+  // Nomad garbage-collects a down node, by default after a day.
+  const collected = kept.length - (nodes.length - left.length);
+  return { ...roster, nodes: left, absent: Math.max(0, roster.absent - collected) };
 }
 
 /** The nodes that a sweep has found drained by somebody else. */

@@ -103,6 +103,11 @@ export function disconnectReplacementsOf(
   );
 }
 
+/** A replacement's tasks start only when the migrating disk has arrived. A later replacement fetches the disk from another node. */
+export function isFetchingDisk(to: Replica, from: Allocation): boolean {
+  return from.outline.disk === "migrate" && to.isPending && to.id === from.nextId;
+}
+
 /** What it takes to read a job's replicas and their checks. */
 export interface ServicePorts {
   readonly nomad: Pick<Nomad, "copies" | "job" | "listedNode" | "passesChecks" | "startedLate">;

@@ -39,11 +39,23 @@ export function dataWarning(
   if (left.length === 0) return abandonedVolumeWarning(held, policy);
   const moved = [...new Set(left.filter(({ state }) => state === "moved").map(jobName))];
   const elsewhere = moved.length > 0 ? ` Now running elsewhere without it: ${listed(moved)}.` : "";
-  const jobs = shellWord([...new Set(left.map(jobName))].join());
   return {
     why: `Drover keeps the instance for ${describeData(left)}.${elsewhere} Copy the data to EBS or EFS. This command then deletes it`,
-    command: `drover run replace-nodes ${instanceId} --accept-downtime ${jobs} --reason "data copied"`,
+    command: releaseCommand(instanceId, left, "data copied"),
   };
+}
+
+/** The warning about a down node that healing keeps. */
+export function tiedDataWarning(instanceId: string, tied: readonly HeldData[]): DataWarning {
+  return {
+    why: `it may return with ${describeData(tied)}. Repair the machine or its network. To give the data up, terminate the instance, or run`,
+    command: releaseCommand(instanceId, tied, "data given up"),
+  };
+}
+
+function releaseCommand(instanceId: string, held: readonly HeldData[], reason: string): string {
+  const jobs = shellWord([...new Set(held.map(jobName))].join());
+  return `drover run replace-nodes ${instanceId} --accept-downtime ${jobs} --reason "${reason}"`;
 }
 
 /** The data on kept volumes whose only replica now runs on another node. */

@@ -86,7 +86,7 @@ export async function readPlaceable(
 /** Runs `placeableElsewhere` on all other nodes. There is no host limit, because an unread node could take the job without its data. */
 export async function readPlaceableElsewhere(
   subject: Subject,
-  node: NomadNode,
+  node: NomadNode | undefined,
   demands: readonly Demand[],
 ): Promise<TaskGroup[]> {
   const ids = (await readOthers(subject, node, demands)).map(({ id }) => id);
@@ -149,13 +149,13 @@ async function readMissingReplicas({ ports }: Subject, job: string): Promise<Dem
 /** The other ready nodes of the node pools in which Nomad may place the demands. */
 async function readOthers(
   { ports }: Subject,
-  node: NomadNode,
+  node: NomadNode | undefined,
   demands: readonly Demand[],
 ): Promise<PooledNode[]> {
   const lists = poolsOf(demands).map((pool) => confirmed(() => ports.nomad.pool(pool)));
   return (await Promise.all(lists))
     .flat()
-    .filter(({ id, status }) => status === "ready" && id !== node.id);
+    .filter(({ id, status }) => status === "ready" && id !== node?.id);
 }
 
 async function readHosts({ ports }: Subject, ids: readonly NomadNodeId[]): Promise<Host[]> {

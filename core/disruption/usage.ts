@@ -1,4 +1,4 @@
-import { withoutSparedNodes } from "../cluster/holder.ts";
+import { withoutKeptNodes, withoutSparedNodes } from "../cluster/holder.ts";
 import type { Allocation, PooledNode } from "../cluster/ports/cluster.ts";
 import type { SlotHolder } from "../cluster/ports/index.ts";
 import { locationIn, readRoster } from "../cluster/read-roster.ts";
@@ -89,7 +89,7 @@ export async function readUsage(
   const ended = new Set(emptied.filter((id) => !roster.serving.has(id)));
   const fallbacks = await findFallbacks(subject, whole);
   const countedIn = async (part: Roster): Promise<Roster> =>
-    isRepair ? withoutSparedNodes(subject, part) : part;
+    (isRepair ? withoutSparedNodes : withoutKeptNodes)(subject, part);
   const [ofLocation, ofZone] = await Promise.all([
     countedIn(location.roster),
     inZone && countedIn(inZone),

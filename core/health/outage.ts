@@ -153,13 +153,18 @@ interface Census {
 async function takeCensus(subject: Subject, pool: string): Promise<Census> {
   const { name: where, roster } = locationIn(await readRoster(subject, pool, true), pool, subject);
   const signsOf = await readSigns(subject, roster);
-  const { nodes } = await withoutSparedNodes(subject, roster);
+  const { nodes, absent } = await withoutSparedNodes(subject, roster);
   const { unhealthy = [], healthy = [] } = Object.groupBy(
     nodes.filter((node) => !roster.isInTransition(node)),
     (node) =>
       conditionsOf(signsOf(node)).some((each) => each.countsForBreaker) ? "unhealthy" : "healthy",
   );
-  return { where, roster, unhealthy, healthy: healthy.map(roster.instanceOf) };
+  return {
+    where,
+    roster: { ...roster, absent },
+    unhealthy,
+    healthy: healthy.map(roster.instanceOf),
+  };
 }
 
 /** Each pool is judged by the policies of one of its groups. Sites are left out: a cut link says nothing about AWS. */

@@ -9,9 +9,11 @@ import {
   refOf,
 } from "../cluster/services.ts";
 import type { DisruptionPolicy } from "../contracts/config/disruption.ts";
+import type { HeldData } from "../contracts/stored/local-data.ts";
 import { needsChange } from "../contracts/stored/run-item.ts";
 import { CODES } from "../contracts/stored/table.ts";
 import { listed, redact } from "../contracts/util/text.ts";
+import { tiedDataWarning, warningText } from "../data/advice.ts";
 import { hasData, hasDataAtStake, hasKeptData } from "../data/task-group.ts";
 import { KEPT_DOWNTIME } from "../disruption/kept-volumes.ts";
 import {
@@ -33,6 +35,7 @@ import { isAccepted, shortId } from "./harm.ts";
 import { readAllocations, readDataAtRiskAfterDrain } from "./node.ts";
 import { FAILED_CALL, type Pass } from "./pass.ts";
 import { noteCheckFindings, noteCheckPassed, settle } from "./state.ts";
+import { readTiedData } from "./tied-data.ts";
 
 interface Options {
   /** Healing has given up on the node. */
@@ -59,9 +62,12 @@ export async function checkAvailability(
     if (obstacle) return obstacle;
   }
   const isDown = !node || isDownOrDisconnected(node);
-  // A down node may only be rebooting, so its data is checked below. That is unnecessary if the instance is kept, or if the
-  // node is failing: healing has then already allowed time for a reboot.
-  if (isDown && (isFailing || keepsInstance)) return void noteCheckPassed(pass);
+  // A down node may only be rebooting, so all of its data counts, unless healing has already allowed time for that.
+  if (isDown && keepsInstance) return void noteCheckPassed(pass);
+  if (isDown && isFailing) {
+    const tied = await readTiedData(pass);
+    return tied.length > 0 ? blockOnTiedData(pass, tied) : void noteCheckPassed(pass);
+  }
   const stake = await readDataAtRiskAfterDrain(pass);
   if (stake.kind === "unreadable") return { why: stake.why };
   const kept = keepsInstance ? [] : stake.items;
@@ -74,6 +80,21 @@ export async function checkAvailability(
   const obstacle = noteBlockers(pass, [...moves, ...leftDataBlockersOf(kept, snapshot)]);
   if (!obstacle) notePassed(pass, snapshot, moves);
   return obstacle;
+}
+
+/** Stores that this data keeps a down node, and says how to give it up. */
+export function blockOnTiedData(pass: Pass, tied: readonly HeldData[]): Obstacle {
+  noteBlockers(
+    pass,
+    tied.map((data) => ({
+      group: { ...data, name: data.group },
+      how: "blocked",
+      blocker: "local-data",
+      cause: listed(data.localData),
+      isByPolicy: true,
+    })),
+  );
+  return { why: warningText(tiedDataWarning(pass.nodeId, tied)), code: CODES.blockedByJob };
 }
 
 async function readSnapshot(

@@ -73,6 +73,8 @@ export const CLIENT_WRITERS = {
     "heal.isLetThrough",
     "heal.blockedAt",
     "heal.blockReportedAt",
+    "heal.keptForDataAt",
+    "heal.diskWaitSince",
     "heal.handedOverAt",
   ],
   "lambdas/join-client/state.ts": [

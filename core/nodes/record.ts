@@ -278,6 +278,7 @@ function inheritedHealProgress(
     ...(heal.cordon && isContinued && flow === "drain-client" && { cordon: heal.cordon }),
     ...(heal.probe && flow !== "join-client" && { probe: heal.probe }),
     ...(heal.failingAgents && { failingAgents: heal.failingAgents }),
+    ...(heal.keptForDataAt && { keptForDataAt: heal.keptForDataAt }),
     ...(heal.purgedNodeId && { purgedNodeId: heal.purgedNodeId }),
   };
 }

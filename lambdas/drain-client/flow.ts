@@ -57,6 +57,7 @@ import { observedSteps } from "./observe.ts";
 import { permitTermination } from "./permit.ts";
 import { prepare, surge } from "./prepare.ts";
 import { recheckCancelledDrain } from "./replacements.ts";
+import { replaceFirst } from "./retirement.ts";
 import { abort, cancelOwnDrain, conclude, reconcile, release, suspend } from "./rollback.ts";
 import { awaitStandby } from "./standby.ts";
 import { dropStandby, restoreSize } from "./standby-size.ts";
@@ -151,6 +152,7 @@ const withDeadline = (terms: DiskTerms): readonly DrainStep[] => [
   admit,
   awaitStandby,
   cordon,
+  replaceFirst,
   prepare,
   moveNeighbours,
   drain,
@@ -190,7 +192,9 @@ const TERMINATING = [findNode, cordon, awaitTermination];
 
 function stepsFor({ plan, record }: DrainPass): readonly DrainStep[] {
   if (plan.class === "forced") return FORCED;
-  if (record.progress.replacedAt) return TERMINATING;
+  const { replacedAt, arrivedAt } = record.progress;
+  // After `replaceFirst`, the node has yet to be drained.
+  if (replacedAt && (arrivedAt || plan.class !== "maintenance")) return TERMINATING;
   if (plan.action === "ignore") return [reportLeftOver];
   if (plan.action === "uncordon") return [release];
   if (plan.holdUntil && record.progress.keptUntil) return HOLD;

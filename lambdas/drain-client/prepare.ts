@@ -4,6 +4,7 @@ import type { Allocation, NomadNode } from "../../core/cluster/ports/cluster.ts"
 import { isRunning } from "../../core/cluster/services.ts";
 import { CODES } from "../../core/contracts/stored/table.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
+import { hasForcedReason } from "../../core/disruption/plan.ts";
 import { type DrainTime, hasTimeForBriefWait, isWithin } from "../../core/disruption/wait.ts";
 import { type Again, next, OUT_OF_TIME, waitFor } from "../../core/engine/engine.ts";
 import { limitedTo } from "../../core/engine/ports/deadline.ts";
@@ -56,7 +57,8 @@ const PREPARING = CODES.preparing;
 /** How long failed calls are retried when time is short. A Spot warning leaves time for only one or two retries. */
 const RETRY_SECONDS = 4;
 
-function nodeToPrepare(pass: DrainPass): NomadNode | undefined {
+/** The node, while it is up and its drain has yet to begin. */
+export function nodeToPrepare(pass: DrainPass): NomadNode | undefined {
   const { node, instanceEnds } = pass;
   const isAhead = node && !node.drain && isIn(pass, "pending", "cordoned");
   return isAhead && !isDownOrDisconnected(node) && !instanceEnds ? node : undefined;
@@ -89,13 +91,13 @@ async function delay(
 }
 
 /** The node's service allocations that a drain moves to other nodes. */
-async function readMovable(pass: DrainPass, node: NomadNode): Promise<Allocation[]> {
+export async function readMovable(pass: DrainPass, node: NomadNode): Promise<Allocation[]> {
   return (await readAllocations(pass, node.id)).filter(
     (each) => each.jobType === "service" && isRunning(each) && !pass.hasKeptData(each),
   );
 }
 
-function timeOf(pass: DrainPass): DrainTime {
+export function timeOf(pass: DrainPass): DrainTime {
   const { record, policy, now, allocations } = pass;
   const stops = (allocations ?? [])
     .filter(isRunning)
@@ -109,8 +111,10 @@ function timeOf(pass: DrainPass): DrainTime {
   };
 }
 
-function limitOf({ plan, isHeldByHooks }: DrainPass): DrainTime["limit"] {
+function limitOf({ plan, record, isHeldByHooks }: DrainPass): DrainTime["limit"] {
   if (plan.class !== "forced") return plan.class === "repair" ? "repair" : "maintenance";
   if (plan.intents.some(({ reason }) => reason === "spot-interruption")) return "spot";
-  return isHeldByHooks ? "hook" : "ec2";
+  // After `replaceFirst`, Auto Scaling may show the termination before the hook's event has arrived.
+  const awaitsHook = record.progress.replacedAt && !hasForcedReason(record);
+  return isHeldByHooks || awaitsHook ? "hook" : "ec2";
 }

@@ -12,6 +12,7 @@ import {
 } from "../../core/cluster/replicas.ts";
 import {
   disconnectReplacementsOf,
+  isFetchingDisk,
   type NeedsChecks,
   readServices,
   type Service,
@@ -213,7 +214,7 @@ async function readReplacement(
   // A canary shares its name with a serving replica, so the drain waits only for the canary's disk.
   const canary = service.replicas.find(({ id, isCanary }) => isCanary && id === from.nextId);
   if (canary) {
-    const needsDisk = hasDisk && canary.isPending;
+    const needsDisk = isFetchingDisk(canary, from);
     return { from, state: needsDisk ? "starting" : "healthy", needsDisk };
   }
   const replicas = service.replicas.filter(({ id, isCanary }) => id !== from.id && !isCanary);
@@ -234,8 +235,7 @@ async function readReplacement(
   if (startedHealthy(to) && checksError)
     return { from, state: "starting", needsDisk: false, checksError };
   const state = startedUnhealthy(to) || isAboutToFail(pass, service, to) ? "unhealthy" : "starting";
-  // The replacement's tasks start only when the disk has arrived. A later replacement fetches the disk from another node.
-  return { from, state, needsDisk: hasDisk && to.isPending && to.id === from.nextId };
+  return { from, state, needsDisk: isFetchingDisk(to, from) };
 }
 
 /** An allocation fetches only its predecessor's disk, so the chain breaks at a replacement that never came up. */

@@ -148,7 +148,7 @@ async function keepInstance(pass: DrainPass, cause: string): Promise<StepResult>
     : cancel(pass, "gave-up", why);
 }
 
-const REPLACED = "told Auto Scaling to replace the instance";
+export const REPLACED = "told Auto Scaling to replace the instance";
 const SCALED_IN = "told Auto Scaling to terminate the instance without a replacement";
 
 /** Terminates the instance. `_proof` is unused: its type forces the caller to prove the evacuation. */
@@ -213,7 +213,11 @@ async function keepRaftPeer(pass: DrainPass): Promise<StepResult> {
   return { ...result, code: RAFT_PEER };
 }
 
-function setUnhealthy({ ports, instanceId, policies }: DrainPass): Promise<"done" | undefined> {
+export function setUnhealthy({
+  ports,
+  instanceId,
+  policies,
+}: DrainPass): Promise<"done" | undefined> {
   const { respectGracePeriod } = policies.heal;
   return ports.autoScaling.setUnhealthy(instanceId, { respectGracePeriod });
 }

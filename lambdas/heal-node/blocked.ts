@@ -11,11 +11,16 @@ import { type HealPass, noteBlockReported } from "./state.ts";
  * @param why the blocker that the disruption check has just found.
  */
 export async function reportLastingBlock(pass: HealPass, why: string): Promise<void> {
-  const { record, verdict, ports, allocations = [] } = pass;
+  const { record, verdict, allocations = [] } = pass;
   const { blockers, isBlockedForGood } = statusOf(record);
   const needsPerson = isBlockedForGood && !blockers.some(({ blocker }) => blocker === "dependency");
   const hasServices = allocations.some((each) => each.jobType === "service" && isLive(each));
-  if (!needsPerson || !hasServices || verdict.weight !== "hard") return;
+  if (needsPerson && hasServices && verdict.weight === "hard") await reportBlock(pass, why);
+}
+
+/** Keeps the alarm on, and tells the owner once in each operation. */
+export async function reportBlock(pass: HealPass, why: string): Promise<void> {
+  const { record, verdict, ports } = pass;
   if (pass.mode !== "act") return;
   ports.metrics.count(METRICS.repairBlocked);
   if (pass.healing.blockReportedAt) return;

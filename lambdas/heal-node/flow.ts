@@ -10,6 +10,7 @@ import { cordon, liftingCordon } from "./cordon.ts";
 import { diagnose } from "./diagnose.ts";
 import { explainDisk } from "./disk.ts";
 import { failOver } from "./fail-over.ts";
+import { keepForData } from "./keep.ts";
 import { limitMountRepairs } from "./kept-volume.ts";
 import { evacuate, moveOnce } from "./move.ts";
 import { yieldToOthers } from "./others.ts";
@@ -79,6 +80,7 @@ export const healNode: Flow<HealPass> = {
       restartAgents,
       verify,
       waitForRecovery,
+      keepForData,
       confirmReplacement,
       replace,
     ].map(liftingCordon),

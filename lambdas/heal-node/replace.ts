@@ -21,6 +21,7 @@ import { countMountRepair } from "./kept-volume.ts";
 import type { HealPass, HealStep } from "./state.ts";
 import {
   confirmCondition,
+  forgetKeptForData,
   noteBlocked,
   noteCondition,
   noteHandOver,
@@ -258,6 +259,7 @@ async function undoSelfDrain(pass: HealPass): Promise<StepResult | undefined> {
 
 async function finishAsRecovered(pass: HealPass): Promise<StepResult> {
   const { condition } = pass.healing;
+  forgetKeptForData(pass);
   const jobs = listed(jobsOf(pass.symptoms));
   if (!condition && jobs)
     return finish("recovered", `tasks of ${jobs} fail, but ${describeProbe(pass)}`);

@@ -8,6 +8,7 @@ import { PortError } from "../../core/engine/ports/index.ts";
 import { PERSIST_BEFORE_ACTING, type StepResult } from "../../core/nodes/pass.ts";
 import type { HealProgress } from "../../core/nodes/record.ts";
 import { wasRestarted } from "./diagnose.ts";
+import { awaitDisksInTransit } from "./disks-in-transit.ts";
 import { waitForObstacle } from "./replace.ts";
 import type { HealPass, HealStep } from "./state.ts";
 import { advanceRestart, planRestart } from "./state.ts";
@@ -61,6 +62,8 @@ export const restartOnRequest: HealStep = {
 };
 
 async function restart(pass: HealPass): Promise<StepResult> {
+  const wait = await awaitDisksInTransit(pass);
+  if (wait) return wait;
   if (pass.mode === "act" && !isPlanned(pass)) {
     planRestart(pass);
     return again(1, PERSIST_BEFORE_ACTING);

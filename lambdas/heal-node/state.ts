@@ -182,6 +182,10 @@ export function noteDiskExplained(pass: HealPass): void {
   write(pass, { heal: { isDiskExplained: true } });
 }
 
+export function noteDiskWait(pass: HealPass, diskWaitSince: Date): void {
+  write(pass, { heal: { diskWaitSince } });
+}
+
 /** Notes a restart of the agents before it is ordered, so that a crash does not cause a second restart. */
 export function planRestart(pass: HealPass): void {
   write(pass, { heal: { restart: { plannedAt: pass.now }, wasEligible: pass.node?.eligible } });
@@ -192,7 +196,7 @@ export function advanceRestart(
   pass: HealPass,
   restart: NonNullable<HealProgress["restart"]>,
 ): void {
-  write(pass, { heal: { restart } });
+  write(pass, { heal: { restart, diskWaitSince: undefined } });
 }
 
 /** Tells the drain that the breaker has let this replacement through. */
@@ -209,6 +213,14 @@ export function noteBlocked(pass: HealPass): Date {
 
 export function noteBlockReported(pass: HealPass): void {
   write(pass, { heal: { blockReportedAt: pass.now } });
+}
+
+export function noteKeptForData(pass: HealPass): void {
+  write(pass, { heal: { keptForDataAt: pass.now } });
+}
+
+export function forgetKeptForData(pass: HealPass): void {
+  if (pass.healing.keptForDataAt) write(pass, { heal: { keptForDataAt: undefined } });
 }
 
 /** Notes that drain-client takes over, with the slot in the disruption budget. */

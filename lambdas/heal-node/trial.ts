@@ -97,7 +97,11 @@ function describeDataAtRisk(stake: Stake): string | undefined {
 }
 
 /** Whether a new or restarted node has worked since this node became unhealthy. */
-async function isBreakerClosed({ ports, record: { group }, healing }: HealPass): Promise<boolean> {
+export async function isBreakerClosed({
+  ports,
+  record: { group },
+  healing,
+}: HealPass): Promise<boolean> {
   const since = healing.condition?.since;
   return group && since ? ports.trials.isClosed("outage", group, since) : false;
 }

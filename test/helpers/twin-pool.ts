@@ -1,4 +1,4 @@
-import { functionsOf, parseWritten } from "../../core/contracts/config/index.ts";
+import { type Config, functionsOf, parseWritten } from "../../core/contracts/config/index.ts";
 import { createNotificationTopic, inProcessSns } from "../../local/aws/sns.ts";
 import { MemoryTable } from "../../local/aws/table.ts";
 import { VirtualClock } from "../../local/clock.ts";
@@ -43,7 +43,10 @@ export async function twinPool(options: PoolOptions, hasDrover = true) {
   const groups = [
     { name: CLIENTS, ...AS_FOUND.policies, heal: { units: ["nomad"] }, ...options.policies },
   ];
-  const table = hasDrover ? attach(cluster, { groups }) : new MemoryTable();
+  const runbooks = { principals: [`arn:aws:iam::${aws.account}:role/operator`] };
+  const table = hasDrover
+    ? attach(cluster, configure(cluster, { groups, runbooks }))
+    : new MemoryTable();
   await clock.advance(600);
   return {
     ...{ cluster, clock, aws, nomad, id, nodeId },
@@ -78,14 +81,9 @@ export async function extraDowntime(
   return (await downtime(true)) - (await downtime(false));
 }
 
-/** Starts all of Drover's functions beside the cluster, with a mail address. @returns their table. */
-export function attach(
-  cluster: ModelCluster,
-  settings: object,
-  onError?: (error: unknown) => void,
-): MemoryTable {
-  const { aws } = cluster;
-  const { account, region } = aws;
+/** A configuration with these settings and a mail address. Creates its Nomad token. */
+export function configure(cluster: ModelCluster, settings: object): Config {
+  const { account, region } = cluster.aws;
   const subnets = { availabilityZones: [`${region}a`], privateSubnetIds: ["subnet-00000000"] };
   const written = {
     ...{ name: "drover", account, region, alarms: { emails: ["operations@shop.test"] } },
@@ -94,6 +92,16 @@ export function attach(
   };
   const config = parseWritten({ ...written, ...settings }, "the file");
   putCredentials(cluster, config);
+  return config;
+}
+
+/** Starts all of Drover's functions beside the cluster. @returns their table. */
+export function attach(
+  cluster: ModelCluster,
+  config: Config,
+  onError?: (error: unknown) => void,
+): MemoryTable {
+  const { aws } = cluster;
   createNotificationTopic(aws, config);
   const table = new MemoryTable();
   const receivers = { sns: inProcessSns(aws), slack: new SlackModel(aws.clock) };

@@ -259,6 +259,10 @@ const HealItem = z.object({
   blockedAt: Instant.optional(),
   /** When Drover reported that only an operator can unblock the node's replacement. */
   blockReportedAt: Instant.optional(),
+  /** When healing last found that it has to keep this down node for its data. Set once that is reported. */
+  keptForDataAt: Instant.optional(),
+  /** Since when the next restart waits for a migrating disk. */
+  diskWaitSince: Instant.optional(),
   /** When drain-client was asked to replace the node, and took over its slot in the disruption budget. */
   handedOverAt: Instant.optional(),
 });

@@ -1,0 +1,36 @@
+import { isJobListed } from "../../core/cluster/job-names.ts";
+import { finish, next } from "../../core/engine/engine.ts";
+import { outage } from "../../core/health/outage.ts";
+import { blockOnTiedData } from "../../core/nodes/availability.ts";
+import { readTiedData } from "../../core/nodes/tied-data.ts";
+import { reportBlock } from "./blocked.ts";
+import { findings } from "./diagnose.ts";
+import { releaseSlotWhileBlocked, waitForObstacle } from "./replace.ts";
+import { forgetKeptForData, type HealPass, type HealStep, noteKeptForData } from "./state.ts";
+import { isBreakerClosed } from "./trial.ts";
+
+/** Keeps a down node for a service that can't run without it. The report waits for no slot, and uses up no replacement of the breaker. */
+export const keepForData: HealStep = {
+  name: "check the data",
+  async run(pass) {
+    const tied = await readTiedData(pass);
+    if (tied.length === 0) {
+      forgetKeptForData(pass);
+      return next;
+    }
+    // A request waits until healing has ended.
+    const accepted = pass.record.later?.flatMap(({ acceptDowntime = [] }) => acceptDowntime) ?? [];
+    if (pass.isReplacedOnRequest && tied.every((each) => isJobListed(each, accepted)))
+      return finish("to-be-replaced", `${findings(pass)}; a request has given its data up`);
+    if (!pass.healing.keptForDataAt && (await isPartOfOutage(pass))) return next;
+    const obstacle = blockOnTiedData(pass, tied);
+    await reportBlock(pass, obstacle.why);
+    if (pass.mode === "act") noteKeptForData(pass);
+    return (await releaseSlotWhileBlocked(pass)) ?? waitForObstacle(pass, obstacle);
+  },
+};
+
+/** In an outage the breaker keeps the node. Without the node in its count, the breaker could close for the other cut-off nodes. */
+async function isPartOfOutage(pass: HealPass): Promise<boolean> {
+  return (await outage(pass)) !== undefined && !(await isBreakerClosed(pass));
+}
