@@ -15,6 +15,8 @@ const { positionals, values: flags } = parseArgs({
   options: {
     nodes: { type: "string" },
     function: { type: "string" },
+    seeds: { type: "string" },
+    trace: { type: "string" },
     incident: { type: "string" },
     "nomad-ms": { type: "string" },
     binpack: { type: "boolean" },
@@ -42,6 +44,7 @@ const CASES: Record<string, () => Promise<Record<string, unknown>[]>> = {
   sweep: async () => (await import("./sweep.ts")).sweep(),
   size: async () => (await import("./size.ts")).size(flags),
   "bad-days": async () => (await import("./bad-days.ts")).badDays(flags),
+  twin: async () => (await import("./twin/index.ts")).twin(flags),
   servers: async () => (await import("./servers.ts")).deadServer(),
   services: async () => (await import("./services.ts")).services(),
   console: async () => (await import("./console.ts")).consoleLoad(),
@@ -63,4 +66,4 @@ for (const name of names) {
     console.log(JSON.stringify({ case: name, cores: availableParallelism(), ...line }));
   }
 }
-process.exit(0);
+process.exit();

@@ -1,6 +1,8 @@
 // Healing loses no data that the same cluster keeps without Drover.
 import { describe, expect, it } from "vitest";
+import { DROVER_NOMAD_TOKEN } from "../../local/nomad/access.ts";
 import { LOCAL_BUS } from "../../local/stack/stack.ts";
+import { putNomadToken } from "../helpers/model-ports.ts";
 import { extraDowntime, type Pool, stopDocker, twinPool } from "../helpers/twin-pool.ts";
 
 const DB = { id: "db", dockerVolumes: ["/srv/db:/data"] };
@@ -71,6 +73,15 @@ describe("the down host of a pinned database", () => {
     },
   );
 
+  it("is not kept for a namespace that the token can't read", async () => {
+    const pool = await twinPool({
+      jobs: (onlyNodeId) => [{ ...DB, onlyNodeId, namespace: "prod" }],
+    });
+    const namespaces = { ...DROVER_NOMAD_TOKEN.namespaces, prod: ["list-jobs"] };
+    putNomadToken(pool.cluster, { ...DROVER_NOMAD_TOKEN, namespaces });
+    expect((await breakHost(pool)).history()).toContain("finished, to-be-replaced");
+  });
+
   it("stays evidence of an outage that has hit other nodes too", async () => {
     const pool = await twinPool({ jobs });
     await pool.cluster.breakAgent(pool.others[0], "nomad");
@@ -119,6 +130,15 @@ describe("a down node", () => {
     ],
     ["a service that has moved", false, { jobs: () => [DB] }],
     ["a service that only lacks capacity", false, { jobs: () => [DB], isFull: true }],
+    [
+      "a volume that a full node has too",
+      false,
+      { jobs: () => [{ id: "wiki" }], isFull: true },
+      ({ nomad, cluster, id, others }) => {
+        for (const each of [id, ...others]) nomad.node(cluster.nodeId(each)).hostVolumes = ["data"];
+        nomad.registerJob({ id: "db", hostVolume: "data", memoryMb: 1_000 });
+      },
+    ],
     ["a sticky disk", false, { jobs: disk({}) }],
     ["a migrating disk", false, { jobs: disk({ migrate: true }) }],
     ["data that the policy gives up", false, { jobs, policies: rule({ leaveData: true }) }],

@@ -1,0 +1,175 @@
+import { MemoryTable } from "../../../local/aws/table.ts";
+import { plusSeconds, VirtualClock } from "../../../local/clock.ts";
+import { ModelCluster } from "../../../local/cluster.ts";
+import { AS_FOUND } from "../../helpers/attached.ts";
+import { attach, configure } from "../../helpers/twin-pool.ts";
+
+export type Side = "plain" | "observe" | "act";
+
+/** An incident, and the cluster that it hits. */
+export interface Story {
+  readonly incident: string;
+  readonly workload: string;
+  readonly seed: number;
+  readonly nodes: number;
+  /** How many seconds a service needs to pass its checks. */
+  readonly warmUp: number;
+  readonly isFull: boolean;
+  /** The job whose node is hit. */
+  readonly hits: string;
+  /** After this many seconds a passing fault ends, or the owner repairs it. */
+  readonly lasts: number;
+  /** The incident's second within the minute between two sweeps. */
+  readonly at: number;
+}
+
+export const SERVICES = ["wiki", "api", "web", "pair", "queue", "db", "logs"];
+const NODE_MB = 8_000;
+const HOOK = {
+  name: "drover-terminate",
+  transition: "terminating",
+  heartbeatTimeoutSeconds: 300,
+  defaultResult: "CONTINUE",
+};
+const IMAGE = {
+  ...{ introductionPath: false, consul: false, defaultIneligible: false, isNamedAfterHost: true },
+  ...{ bootSeconds: 90, resources: { cpu: 8_000, memoryMb: NODE_MB, diskMb: 42_000 } },
+};
+
+/** A team's group in three zones. Auto Scaling's own health checks work on every side. */
+export class Twin extends ModelCluster {
+  readonly clock = this.aws.clock;
+  readonly groups = this.aws.autoScaling;
+  readonly table = new MemoryTable();
+  readonly cutOff = new Set<string>();
+  readonly errors: string[] = [];
+  readonly story: Story;
+  group;
+
+  constructor(story: Story, side: Side) {
+    const settings = { binPacking: true, hasProbes: false, nomadServers: 3, seed: story.seed };
+    super(new VirtualClock(), { ...settings, clientIntroduction: { enforcement: "none" } });
+    this.story = story;
+    this.createGroup({ hooks: side === "plain" ? [] : [HOOK] });
+    // What `drover init --yes --alarm-email` writes, with healing in `act`.
+    const entry = {
+      ...{ prefix: "clients-v", keepTerminateHook: true, join: { nodePool: "default" } },
+      ...{ ...AS_FOUND.policies, heal: { enabled: side === "act", units: ["nomad"] } },
+    };
+    const mode = side === "act" ? "act" : "observe";
+    // The plain side gets the token too, since creating it draws from Nomad's chance.
+    const config = configure(this, { mode, nodeNames: "host-name", groups: [entry] });
+    if (side !== "plain")
+      this.table = attach(this, config, (error) => this.errors.push(String(error)));
+  }
+
+  createGroup(more: object): void {
+    const name = `clients-v${this.group ? Number(this.group.name.slice(9)) + 1 : 1}`;
+    const { nodes, incident } = this.story;
+    this.machines.setImage(name, IMAGE);
+    this.group = this.groups.createGroup({
+      ...{ name, minSize: 1, desiredCapacity: nodes, maxSize: 2 * nodes, hooks: [], ...more },
+      ...{ zones: [..."abc"].map((zone) => this.aws.region + zone), healthCheckGraceSeconds: 300 },
+      template: { spot: /Spot/.test(incident) },
+    });
+  }
+
+  /** In a full cluster, the services of one node don't fit on the others. */
+  startServices(): void {
+    const { nodes, warmUp, isFull } = this.story;
+    const run = (id: string, more = {}) =>
+      this.nomad.registerJob({ id, memoryMb: 1_500, check: true, warmUpSeconds: warmUp, ...more });
+    run("logs", { type: "system", memoryMb: 100, warmUpSeconds: 0 });
+    run("db", { dockerVolumes: ["/srv/db:/data"], onlyNodeId: this.nodeId(this.inService()[0]) });
+    run("web", { count: 3 });
+    run("pair", { count: 2 });
+    run("wiki");
+    run("api", { canaries: 1 });
+    run("queue", { disk: { sticky: true, migrate: true, copySeconds: 20 } });
+    if (isFull) run("filler", { count: 5 * nodes - 10 });
+  }
+
+  inService = (): string[] =>
+    [...this.group.members.values()].flatMap((each) =>
+      each.lifecycleState === "InService" ? each.instanceId : [],
+    );
+  isUp = (id: string) => this.aws.ec2.find(id)?.state === "running";
+  zoneOf = (id: string) =>
+    this.working().filter((each) => this.aws.ec2.get(each).zone === this.aws.ec2.get(id).zone);
+  hostOf = (job: string) =>
+    this.working().find((id) => this.answering(job)[0]?.nodeId === this.nodeId(id));
+
+  /** The model lets a task serve although it is cut off, or lost and so no longer registered. */
+  answering = (job: string) =>
+    this.nomad
+      .serving(job)
+      .filter((each) => each.clientStatus !== "lost" && !this.cutOff.has(each.nodeId));
+
+  working(): string[] {
+    return this.inService().filter((id) => {
+      const node = this.nomad.node(this.machines.find(id)?.nomad.nodeId);
+      return (
+        node?.status === "ready" &&
+        node.eligible &&
+        this.nomad.reaches(node.id) &&
+        !this.nomad.faultOf(node.id)
+      );
+    });
+  }
+
+  failHost(id: string): void {
+    this.aws.ec2.impair(id, "system");
+    this.nomad.powerOff(this.nodeId(id));
+    void this.machines.find(id).goDown();
+  }
+
+  /** EC2's system and instance checks pass meanwhile. */
+  cut(id: string) {
+    this.cutOff.add(this.nodeId(id));
+    this.aws.managedNodes.stopAgent(id);
+    void this.machines.find(id).cut();
+    return () => {
+      if (!this.isUp(id)) return;
+      this.cutOff.delete(this.nodeId(id));
+      this.aws.managedNodes.startAgent(id);
+      this.machines.find(id).mend();
+    };
+  }
+
+  stopAgent(id: string) {
+    void this.killAgent(id, "nomad");
+    return () => this.startAgent(id);
+  }
+
+  startAgent(id: string): void {
+    const { nomad } = this.machines.find(id);
+    if (this.isUp(id) && !nomad.runs) nomad.restart();
+  }
+
+  stopServers() {
+    const { servers } = this.nomad;
+    return servers.all.map(({ name }) => {
+      servers.kill(name);
+      return () => servers.start(name);
+    });
+  }
+
+  release(fault: string) {
+    return ["web", "wiki"].map((id) => {
+      const good = this.nomad.job(id);
+      this.nomad.registerJob({ ...good, image: "2", fault });
+      return () => this.nomad.revertJob(good);
+    });
+  }
+
+  /** The model's refresh has no warm-up. This one waits for 300 s, and for the instance that terminates. */
+  refresh(): void {
+    const { refreshes } = this.groups;
+    const goOn = refreshes.goOn.bind(refreshes);
+    const isWarm = ({ lifecycleState, inServiceAt }) =>
+      lifecycleState === "InService" && plusSeconds(inServiceAt, 300) <= this.clock.now();
+    refreshes.goOn = (group) => [...group.members.values()].every(isWarm) && goOn(group);
+    refreshes.start(this.group.name);
+    for (let at = 10; at < 9_000; at += 10) this.clock.in(at, () => refreshes.goOn(this.group));
+  }
+}

@@ -1,0 +1,101 @@
+import { SERVICES, type Side, type Story, Twin } from "./cluster.ts";
+import { chanceOf, INCIDENTS, RETIREMENT_SECONDS } from "./stories.ts";
+
+export interface Run {
+  /** What ran on each node before the incident. */
+  readonly layout: string;
+  /** The seconds for which each service was down. One that never returns is down until the story's end. */
+  readonly down: Readonly<Record<string, number>>;
+  /** Lost batch runs, failed invocations, and lost data: 1 if a snapshot is left, otherwise 2. */
+  readonly losses: Readonly<Record<string, number>>;
+  /** The seconds from the incident to each termination. */
+  readonly terminations: readonly number[];
+}
+
+/** @param luck seeds Nomad's choices from the incident on. Until then all sides are the same. */
+export async function play(story: Story, side: Side, luck = 0, isTraced = false): Promise<Run> {
+  const world = new Twin(story, side);
+  const { clock, nomad, aws } = world;
+  await clock.advance(120);
+  world.startServices();
+  const unfinished = startBatchRuns(world);
+  await clock.advance(420 + story.at);
+  const start = clock.now().getTime();
+  const seconds = () => Math.round((clock.now().getTime() - start) / 1_000);
+  const layout = world
+    .inService()
+    .map((id) => world.running(id).map(({ job }) => job.id))
+    .join(" | ");
+  const dataHost = world.hostOf("db");
+  if (SERVICES.some((job) => !world.hostOf(job))) throw new Error(`not started: ${layout}`);
+  const terminations: number[] = [];
+  aws.ec2.onStateChange(({ state }) => state === "shutting-down" && terminations.push(seconds()));
+  const printTrace = isTraced ? trace(world, start, layout) : undefined;
+  nomad.state.chance = chanceOf(1_000 * story.seed + luck);
+
+  const result = INCIDENTS[story.incident](world, world.hostOf(story.hits));
+  const repairs = [result].flat(2).filter((each) => typeof each === "function");
+  for (const repair of repairs) clock.in(story.lasts, repair);
+  let busyUntil = repairs.length > 0 ? story.lasts : 0;
+  if (story.incident === "retirement") busyUntil = RETIREMENT_SECONDS;
+
+  const down = Object.fromEntries(SERVICES.map((job) => [job, 0]));
+  let capacityBack = 0;
+  const end = story.incident === "instance refresh" ? 7_200 : 4_800;
+  const isOver = () =>
+    seconds() > busyUntil + 330 &&
+    aws.ec2.list().filter(({ id }) => world.isUp(id)).length === world.group.desiredCapacity &&
+    ![...unfinished].some((job) => world.answering(job).length > 0);
+  while (seconds() < end && !isOver()) {
+    await clock.advance(3);
+    for (const job of SERVICES) if (world.answering(job).length === 0) down[job] += 3;
+    if (world.working().length < world.group.desiredCapacity) capacityBack = seconds();
+    const isDown = SERVICES.some(
+      (job) => (job !== "db" || world.isUp(dataHost)) && world.answering(job).length === 0,
+    );
+    busyUntil = Math.max(busyUntil, isDown ? seconds() : capacityBack);
+  }
+  if (!world.isUp(dataHost)) down.db += end - seconds();
+  printTrace?.();
+
+  const withoutHost = aws.ec2.snapshots.of(dataHost).length > 0 ? 1 : 2;
+  const losses = {
+    "batch runs": unfinished.size,
+    "db data": world.isUp(dataHost) ? 0 : withoutHost,
+    "queue data": nomad.disksLeftBehind().length > 0 ? 2 : 0,
+    invocations: world.errors.length,
+  };
+  return { layout, down, losses, terminations };
+}
+
+/** @returns the runs that have not completed, kept up to date. */
+function startBatchRuns({ nomad, clock, story }: Twin): ReadonlySet<string> {
+  const unfinished = new Set<string>();
+  nomad.onAllocationChange(({ job, clientStatus, desiredStatus }) => {
+    if (clientStatus === "complete" && desiredStatus === "run") unfinished.delete(job.id);
+  });
+  for (let n = 0; n < 2 * story.nodes; n++) {
+    const run = { id: `run-${n}`, type: "batch", memoryMb: 130, runsSeconds: n % 3 ? 600 : 1_500 };
+    unfinished.add(run.id);
+    clock.in(120 + 15 * n, () => nomad.registerJob(run));
+  }
+  return unfinished;
+}
+
+function trace({ nomad, aws, clock, table }: Twin, start: number, layout: string): () => void {
+  const lines = [];
+  const note = (text: string, at = clock.now()) =>
+    lines.push([(+new Date(at) - start) / 1_000, text]);
+  nomad.onAllocationChange((it) =>
+    note(`${it.job.id}[${it.number}] ${it.nodeName} ${it.desiredStatus}/${it.clientStatus}`),
+  );
+  aws.ec2.onStateChange(({ id, state, privateIpAddress }) =>
+    note(`${id} ${privateIpAddress} ${state}`),
+  );
+  return () => {
+    for (const { pk, text, at } of table.items()) if (text) note(`DROVER ${pk} ${text}`, at);
+    for (const { text, at } of aws.mails) note(`MAIL ${text}`, at);
+    console.error(layout);
+    for (const [at, text] of lines.sort(([a], [b]) => a - b)) console.error(Math.round(at), text);
+  };
+}
