@@ -6,8 +6,7 @@ import { findToken } from "../../core/clients/stored-token.ts";
 import { sharesGroup } from "../../core/contracts/config/group-names.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
 import { listed } from "../../core/contracts/util/text.ts";
-import { PortError } from "../../core/engine/ports/index.ts";
-import { explain, UserError } from "../../views/errors.ts";
+import { explain, isPortError, UserError } from "../../views/errors.ts";
 import { ask } from "../../views/sources/answer.ts";
 import { askServer } from "../../views/sources/servers.ts";
 import { printError } from "../output.ts";
@@ -93,5 +92,5 @@ async function tryToken(variables: Variables): Promise<"refused" | "no answer" |
   );
   if (answer.kind !== "failed") return undefined;
   const { error } = answer;
-  return error instanceof PortError && error.kind === "denied" ? "refused" : "no answer";
+  return isPortError(error) && error.kind === "denied" ? "refused" : "no answer";
 }
