@@ -64,16 +64,46 @@ export async function readOutcomes(
   const onNodes = await nomad.outcomesOn(nodes);
   const { runs = [], replicas = [] } = Object.groupBy(
     onNodes.filter((each) => each.createdAt >= since && isSuspect(each, onNodes)),
-    ({ jobType }) => (jobType.endsWith("batch") ? "runs" : "replicas"),
+    (each) => (isRun(each) ? "runs" : "replicas"),
   );
-  const groups = [...Map.groupBy(runs, (each) => `${familyOf(each)} ${each.group}`).values()];
-  groups.sort((a, b) => b.length - a.length);
+  const groups = byGroup(runs).sort((a, b) => b.length - a.length);
   const unsampled = new Set(groups.splice(MAX_SAMPLED_GROUPS).flat());
-  const samples = groups
+  const samples = sampleEach(nomad, groups, nodes);
+  const peers = await Promise.all([nomad.outcomesOf(replicas), ...samples]);
+  return distinct([...onNodes.filter((each) => !unsampled.has(each)), ...peers.flat()]);
+}
+
+/** Adds a sample of the failing batch groups' runs on these nodes. Recent runs elsewhere can crowd them out of the first sample. */
+export async function withRunsOn(
+  nomad: TaskOutcomes,
+  nodes: readonly NomadNodeId[],
+  known: readonly TaskOutcome[],
+  failing: readonly TaskOutcome[],
+): Promise<TaskOutcome[]> {
+  const runs = nodes.length > 0 ? failing.filter(isRun) : [];
+  const samples = await Promise.all(sampleEach(nomad, byGroup(runs), nodes));
+  return distinct([...known, ...samples.flat()]);
+}
+
+function isRun({ jobType }: TaskOutcome): boolean {
+  return jobType.endsWith("batch");
+}
+
+function byGroup(runs: readonly TaskOutcome[]): TaskOutcome[][] {
+  return [...Map.groupBy(runs, (each) => `${familyOf(each)} ${each.group}`).values()];
+}
+
+function sampleEach(
+  nomad: TaskOutcomes,
+  groups: readonly TaskOutcome[][],
+  nodes: readonly NomadNodeId[],
+): Promise<readonly TaskOutcome[]>[] {
+  return groups
     .flatMap(([first]) => first ?? [])
     .map((run) => nomad.sampleRuns({ ...run, jobId: parentOf(run.jobId) }, nodes));
-  const peers = await Promise.all([nomad.outcomesOf(replicas), ...samples]);
-  const all = [...onNodes.filter((each) => !unsampled.has(each)), ...peers.flat()];
+}
+
+function distinct(all: readonly TaskOutcome[]): TaskOutcome[] {
   return [...new Map(all.map((each) => [each.id, each])).values()];
 }
 

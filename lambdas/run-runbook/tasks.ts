@@ -17,7 +17,7 @@ import {
   failuresOfImage,
   isUndecided,
 } from "../../core/health/image.ts";
-import { describeFailure, readOutcomes } from "../../core/health/outcomes.ts";
+import { describeFailure, readOutcomes, withRunsOn } from "../../core/health/outcomes.ts";
 import { shortId } from "../../core/nodes/harm.ts";
 import { type NodeStatus, statusOf } from "../../core/nodes/status.ts";
 import { groupOf } from "../../core/rolls/group.ts";
@@ -88,7 +88,8 @@ async function judgeTasks(
   const nodes = [...watched.keys()];
   const isSuspect = (each: TaskOutcome, onNew: readonly TaskOutcome[]): boolean =>
     failsOnNewNodes(each, onNew, now) || incidentsOf(withChecks(each, watched), now).length > 0;
-  const all = await readOutcomes(await pass.ports.nomad(), nodes, since, isSuspect);
+  const nomad = await pass.ports.nomad();
+  let all = await readOutcomes(nomad, nodes, since, isSuspect);
   const isSuspected = [...watched.values()].some(({ failingChecks }) => failingChecks.length > 0);
   const degraded = isSuspected ? await readDegraded(pass) : new Set<string>();
   const judge = (newer: Nodes, older: Nodes = new Map()) => {
@@ -110,6 +111,8 @@ async function judgeTasks(
       byNomadNode(pass, current.slice(MAX_WATCHED, MAX_COMPARED)),
       byNomadNode(pass, outdated.slice(0, MAX_COMPARED)),
     ]);
+    const failing = found.failures.map(({ of }) => of);
+    all = await withRunsOn(nomad, [...old.keys()].slice(0, MAX_WATCHED), all, failing);
     found = judge(new Map([...watched, ...others]), old);
   }
   const { failures, late } = found;

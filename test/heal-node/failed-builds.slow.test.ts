@@ -2,7 +2,7 @@
 import { describe, expect, it } from "vitest";
 import { isProbeJob } from "../../core/contracts/probe.ts";
 import { failsOnNewNodes, failuresOfImage } from "../../core/health/image.ts";
-import { readOutcomes } from "../../core/health/outcomes.ts";
+import { readOutcomes, withRunsOn } from "../../core/health/outcomes.ts";
 import { isNotStarted, jobsThatCannotStart } from "../../core/health/probe.ts";
 import { VirtualClock } from "../../local/clock.ts";
 import { modelNomadPort } from "../../local/in-process.ts";
@@ -95,7 +95,10 @@ describe("a sample of runs", () => {
     return { clock, nomad, ids, port: modelNomadPort(nomad) };
   }
 
-  it("rejects an image, although all recent runs are on new nodes", async () => {
+  it.each([
+    ["rejects an image", 0],
+    ["finds that the job fails on old nodes too", 100],
+  ])("%s, although all recent runs are on new nodes", async (_, failuresOnOld) => {
     const {
       clock,
       nomad,
@@ -105,6 +108,8 @@ describe("a sample of runs", () => {
     dispatch(nomad, 400, { onlyNodeId: old });
     await clock.advance(60);
     const since = clock.now();
+    dispatch(nomad, failuresOnOld, { onlyNodeId: old, fails: true });
+    await clock.advance(30);
     for (const onlyNodeId of fresh) dispatch(nomad, 400, { onlyNodeId, fails: true });
     await clock.advance(60);
     const now = clock.now();
@@ -112,7 +117,10 @@ describe("a sample of runs", () => {
       failsOnNewNodes(each, onNew, now),
     );
     expect(all.length).toBeLessThanOrEqual(250);
-    expect(failuresOfImage(fresh, all, since, now)).not.toEqual([]);
+    const failing = failuresOfImage(fresh, all, since, now);
+    expect(failing).not.toEqual([]);
+    const compared = await withRunsOn(port, [old], all, failing);
+    expect(failuresOfImage(fresh, compared, since, now).length > 0).toBe(failuresOnOld === 0);
   });
 
   it("has a failure that many successes have followed", async () => {
