@@ -11,6 +11,9 @@ import { REQUEST_SECONDS, SCHEDULER_SECONDS } from "./batch-runs.ts";
 import { isStoppedRun } from "./replacements.ts";
 import { noteHarm } from "./state.ts";
 
+/** For how long a failed read is repeated. Without an answer, the owner is told to start runs that Nomad may start too. */
+const RETRY_SECONDS = 15;
+
 /**
  * Notes harm for each stopped batch run, unless its replacement is placed, or is still queued after the run has ended. Nomad 1.7
  * drops a queued replacement at that end.
@@ -30,9 +33,14 @@ export async function checkStoppedRuns(
   const batch = open.filter(({ jobType }) => jobType === "batch");
   const reading = limitedTo(REQUEST_SECONDS, clock, () => nomad.reruns(batch));
   const reruns = await orUnread(pass, reading);
-  const isUncertain = !reruns || [...reruns.values()].includes("queued");
-  if (isUncertain && left > 0 && !pass.pastDeadline)
-    return again(Math.ceil(left), "waiting for Nomad to replace the stopped batch runs");
+  const isUncertain = reruns
+    ? left > 0 && [...reruns.values()].includes("queued")
+    : emptyAt && secondsBetween(emptyAt, pass.now) < RETRY_SECONDS;
+  if (isUncertain && !pass.pastDeadline)
+    return again(
+      left > 0 ? Math.ceil(left) : REQUEST_SECONDS,
+      "waiting for Nomad to replace the stopped batch runs",
+    );
   for (const run of open) {
     const state = reruns?.get(run.id);
     const staysQueued = state === "queued" && left <= 0 && !isRunning(run);

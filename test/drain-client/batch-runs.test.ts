@@ -205,6 +205,15 @@ describe("without free capacity", () => {
     expect((await scenario.record()).finished.why).toContain("a batch job was stopped");
   });
 
+  it("a read of the queue that fails for some seconds is repeated", async () => {
+    const { scenario, setOthersEligible } = await withBuild(
+      failing("nomad.reruns", "unavailable", 3),
+    );
+    setOthersEligible(false);
+    scenario.scaleIn();
+    expect(await scenario.finished()).toBe("drained");
+  });
+
   it("the owner is told if the queue can't be read", async () => {
     const { scenario, setOthersEligible } = await withBuild(failing("nomad.reruns", "unavailable"));
     setOthersEligible(false);
