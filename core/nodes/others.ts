@@ -22,7 +22,10 @@ export async function isDrainedByOthers(pass: Pass, node: NomadNode | undefined)
 const MARGIN_SECONDS = 5;
 
 /** A unit that drains its node when it stops (`ExecStop`) leaves a drain that looks like an operator's. */
-function isDrainedByRestart({ record, now }: Pass, { lastDrain }: NomadNode): boolean {
+export function isDrainedByRestart(
+  { record, now }: Pick<Pass, "record" | "now">,
+  { lastDrain }: NomadNode,
+): boolean {
   const { restart, wasEligible = true } = record.progress.heal ?? {};
   if (!restart?.commandId || !wasEligible || !lastDrain) return false;
   const { plannedAt, endedAt = now } = restart;

@@ -423,8 +423,10 @@ function withIntent(intents: readonly Intent[], intent: Intent): readonly Intent
   if (intent.hook) return withHook(intents, intent, intent.hook);
   const same = intents.find((each) => isRepetition(each, intent));
   if (!same) return dropOldestDuplicate([...intents, intent]);
-  if (same.occurredAt > intent.occurredAt) return intents;
-  const newer = { ...prevailing(same, intent), ...(same.told && { told: true }) };
+  const isLate = same.occurredAt > intent.occurredAt;
+  const standing = isLate ? prevailing(intent, same) : prevailing(same, intent);
+  if (standing === same) return intents;
+  const newer = { ...standing, ...(same.told && { told: true }) };
   return intents.map((each) => (each === same ? newer : each));
 }
 

@@ -20,7 +20,7 @@ export function covers(one: Demand, other: Demand): boolean {
 export function prevailing(earlier: Intent, latest: Intent): Intent {
   const [before, wanted] = [earlier.asked, latest.asked];
   if (!latest.rule || !before || !wanted) return latest;
-  const { displaced } = earlier;
+  const { displaced = latest.displaced } = earlier;
   if (before.run === wanted.run) return { ...latest, displaced };
   const hasEnded = ({ until }: Demand): boolean =>
     until !== undefined && until <= latest.receivedAt;

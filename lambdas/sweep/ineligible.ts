@@ -1,7 +1,10 @@
 import { holderOf } from "../../core/cluster/holder.ts";
+import type { NomadNode } from "../../core/cluster/ports/cluster.ts";
+import type { InstanceId } from "../../core/contracts/ids.ts";
 import { DRAIN_META_KEY } from "../../core/contracts/names.ts";
-import type { IneligibleNodes } from "../../core/contracts/stored/sweep-item.ts";
+import type { Holder, IneligibleNodes } from "../../core/contracts/stored/sweep-item.ts";
 import { formatTime, secondsBetween } from "../../core/contracts/util/time.ts";
+import { isDrainedByRestart } from "../../core/nodes/others.ts";
 import type { NodeRecord } from "../../core/nodes/record.ts";
 import { statusOf } from "../../core/nodes/status.ts";
 import type { Faults } from "./faults.ts";
@@ -20,7 +23,7 @@ const MAX_READ = 25;
 export async function trackIneligible(
   survey: Survey,
   before: IneligibleNodes | undefined,
-  { nomad }: SweepPorts,
+  { nomad, records }: SweepPorts,
   tryCall: TryCall,
 ): Promise<IneligibleNodes | undefined> {
   if (!survey.nodes || !survey.members) return before;
@@ -38,9 +41,17 @@ export async function trackIneligible(
     .slice(0, MAX_REMEMBERED);
   const hasChanged = ({ id, modifyIndex = 0 }: PlacedNode): boolean =>
     known.get(id)?.modifyIndex !== modifyIndex;
+  const findHolder = async (node: NomadNode, id: InstanceId): Promise<Holder | undefined> => {
+    const holder = holderOf(node, before);
+    if (holder !== "others" || known.get(node.id)?.holder === holder) return holder;
+    const record = (await records.records([id])).get(id);
+    const isOwn =
+      typeof record === "object" && isDrainedByRestart({ record, now: survey.at }, node);
+    return isOwn ? "agent" : holder;
+  };
   const read = async ({ id, instanceId, modifyIndex = 0 }: PlacedNode): Promise<void> => {
     const node = await nomad.node(id);
-    const holder = node && holderOf(node, before);
+    const holder = node && (await findHolder(node, instanceId));
     if (!holder) return void known.delete(id);
     const former = known.get(id);
     const isSame =

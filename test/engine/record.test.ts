@@ -365,3 +365,12 @@ describe("an instance that gets a new root volume", () => {
     },
   );
 });
+
+it("a rule's request does not erase an earlier request that arrives after it", () => {
+  const drain = intent("asked", 1, { asked: { run: "a", action: "drain", until: at(9_000) } });
+  const cordon = intent("asked", 2, {
+    rule: "alarm",
+    asked: { run: "b", action: "cordon", until: at(60) },
+  });
+  expect(merged("drain-client", undefined, cordon, drain).intents).toEqual([drain]);
+});

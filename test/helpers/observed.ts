@@ -6,6 +6,7 @@ import { createDocumentClient } from "../../core/clients/aws/dynamodb.ts";
 import { readConfigFile } from "../../core/contracts/config/file.ts";
 import { functionsOf } from "../../core/contracts/config/index.ts";
 import { ENVIRONMENT } from "../../core/contracts/names.ts";
+import { RUNS_PARTITION } from "../../core/contracts/stored/table.ts";
 import { ALARMS } from "../../infra/constructs/alarm-table.ts";
 import { createNotificationTopic, inProcessSns } from "../../local/aws/sns.ts";
 import { MemoryTable } from "../../local/aws/table.ts";
@@ -14,6 +15,7 @@ import { modelSurroundings } from "../../local/in-process.ts";
 import { DROVER_NOMAD_TOKEN } from "../../local/nomad/access.ts";
 import { startServerFunctions } from "../../local/servers/deployment.ts";
 import { SlackModel } from "../../local/slack.ts";
+import { LOCAL_BUS } from "../../local/stack/stack.ts";
 import { existingClusterOn } from "../cli/existing-cluster.ts";
 import { drover } from "../cli/in-process.ts";
 import { stateChanges } from "./alarms.ts";
@@ -30,6 +32,10 @@ export async function plainCluster(group = {}) {
   await clock.advance(30);
   return { ...world, clock, aws, nomad };
 }
+
+/** Turns the file of `drover init` into one with the mode act and healing. */
+export const withHealing = (file: string) =>
+  file.replace(/^mode: observe/m, "mode: act").replace("enabled: false", "enabled: true");
 
 /** Until the sweep trusts Nomad's leader. */
 export const SETTLE_SECONDS = 480;
@@ -60,6 +66,15 @@ export async function observedCluster({ group = {}, edit = (file: string) => fil
     table,
     history: (id: string): string[] => linesOf(id).map(({ text }) => text),
     turn: (mode: string) => table.put({ pk: "control", sk: "mode", mode }),
+    /** Asks for a runbook. @returns the run's record after that time. */
+    async run(DetailType, detail, seconds = 300) {
+      const Detail = JSON.stringify({ why: "a test", ...detail });
+      const [{ EventId }] = aws.eventBridge.putEvents([
+        { EventBusName: LOCAL_BUS, Source: "drover.runbook", DetailType, Detail },
+      ]);
+      await clock.advance(seconds);
+      return table.get({ pk: RUNS_PARTITION, sk: EventId });
+    },
     /** The alarms that the functions' metrics have set off. */
     alarms: () =>
       Object.keys(ALARMS)

@@ -1,21 +1,16 @@
 // Operators and autoscalers act on Drover's nodes too. The file is that of `drover init`, with the mode act and healing.
 import { describe, expect, it } from "vitest";
-import { RUNS_PARTITION } from "../../core/contracts/stored/table.ts";
+import { SWEEP_ITEM } from "../../core/contracts/stored/table.ts";
 import { addSeconds } from "../../core/contracts/util/time.ts";
-import { LOCAL_BUS } from "../../local/stack/stack.ts";
-import { observedCluster, plainCluster } from "../helpers/observed.ts";
+import { observedCluster, plainCluster, withHealing } from "../helpers/observed.ts";
 
 const HOUR = 3_600;
 const SHUTDOWN = { message: "shutting down" };
 
 async function attach(instances: number, more = "") {
-  const edit = (file: string) =>
-    file
-      .replace(/^mode: observe/m, "mode: act")
-      .replace("enabled: false", "enabled: true")
-      .replace(/^ +heal:/m, `${more}$&`);
+  const edit = (file: string) => withHealing(file).replace(/^ +heal:/m, `${more}$&`);
   const world = await observedCluster({ group: { instances, maxSize: 8 }, edit });
-  const { aws, nomad, cluster, clock, table } = world;
+  const { aws, nomad, cluster, clock } = world;
   const node = (id) => nomad.node(cluster.nodeId(id));
   return {
     ...world,
@@ -27,15 +22,6 @@ async function attach(instances: number, more = "") {
       const spec = { deadlineNanoseconds: 10e9, ignoreSystemJobs: false };
       nomad.writes.drain(node(id), spec, { markEligible: false, meta });
       await clock.advance(seconds);
-    },
-    /** @returns the run's record after that time. */
-    async run(DetailType, detail, seconds = 300) {
-      const Detail = JSON.stringify({ why: "a test", ...detail });
-      const [{ EventId }] = aws.eventBridge.putEvents([
-        { EventBusName: LOCAL_BUS, Source: "drover.runbook", DetailType, Detail },
-      ]);
-      await clock.advance(seconds);
-      return table.get({ pk: RUNS_PARTITION, sk: EventId });
     },
   };
 }
@@ -125,7 +111,10 @@ describe("a node is healed that was eligible until", () => {
     const [id] = world.instances;
     await world.cluster.breakAgent(id, "nomad");
     await world.clock.until(() => world.restarted().length > 0, 300);
-    await world.drain(id, null, 900);
+    await world.drain(id, null, 90);
+    // Otherwise the node would not count for the breaker.
+    expect(world.table.get(SWEEP_ITEM).ineligible.nodes).toMatchObject([{ holder: "agent" }]);
+    await world.clock.advance(810);
     expect(world.state(id)).toBe("terminated");
   });
 });
