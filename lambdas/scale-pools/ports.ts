@@ -40,6 +40,8 @@ export interface ScalePorts
   readOperations(ids?: ReadonlySet<NodeId>): Promise<NodeRecord[]>;
   /** The failed scalings that lack capacity, as the sweep has stored them. */
   failedScalings(): Promise<readonly FailedScaling[]>;
+  /** The groups whose new machines are known to fail. */
+  failingGroups(): Promise<readonly GroupName[]>;
   /** The names of the groups with a roll in progress. */
   rolling(): Promise<ReadonlySet<unknown>>;
   /** Queues a capacity check for scale-pools, delayed by `seconds`. `CapacityCheck` explains `listUntil`. */

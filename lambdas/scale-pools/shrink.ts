@@ -137,6 +137,8 @@ function candidateOf(
   if (survey.raftPeers?.includes(instanceId)) return "it is also a Nomad server";
   const record = work.get(instanceId);
   const isOutdated = survey.outdated.has(node);
+  if (isOutdated && survey.failingGroups?.includes(nodeGroup.name))
+    return "the group's new machines fail, so its outdated machines stay";
   const found = { instanceId, zone, nodeGroup, node, isOutdated, load: loadOf(node) };
   const empty = isEmpty(node);
   if (previous?.askedAt) {

@@ -53,6 +53,8 @@ export interface Drain {
 export interface ShrinkSurvey extends Survey {
   /** The nodes whose instances differ from what their groups launch now. */
   readonly outdated: ReadonlySet<ClusterNode>;
+  /** The groups whose new machines are known to fail. Read only if a node is outdated. */
+  readonly failingGroups?: readonly string[];
   /** What drains of any kind have restarted within the last day. */
   readonly restarts: readonly Restart[];
   readonly inventory: Inventory;
@@ -178,6 +180,7 @@ export async function readForShrinking(survey: Survey, ports: ScalePorts): Promi
     ...survey,
     taskGroupOf: taskGroupsIn(jobOf),
     outdated,
+    failingGroups: outdated.size > 0 ? await ports.failingGroups() : [],
     restarts: [...logged, ...unlogged],
     inventory,
     raftPeers,

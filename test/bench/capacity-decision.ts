@@ -177,6 +177,7 @@ const ports: ScalePorts = {
   hints: { send: nothing },
   checkIn: nothing,
   failedScalings: async () => [],
+  failingGroups: async () => [],
   readOperations: async () => [],
   rolling: async () => new Set(),
   control: {

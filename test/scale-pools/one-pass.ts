@@ -123,6 +123,7 @@ export async function onePass(cluster) {
     hints: { send: async (_to, hints) => seen.hints.push(...hints) },
     checkIn: async (seconds) => seen.checks.push(seconds),
     failedScalings: async () => [],
+    failingGroups: async () => [],
     readOperations: async () =>
       Object.entries(work).map(([index, each]) => ({
         nodeId: id(+index),

@@ -9,10 +9,15 @@ import { SHIPPED, WholeCluster } from "../helpers/whole-cluster.ts";
 const LATE_CRASH: NodeFault = { how: "crash", afterSeconds: 180, jobs: ["search"] };
 
 /** The file from `drover init` with one service, on the last of its nodes. Its owner has deployed a new image. */
-async function deployed({ minSize = 1, maxSize = 3, fault = undefined as NodeFault } = {}) {
+async function deployed({
+  minSize = 1,
+  maxSize = 3,
+  more = "",
+  fault = undefined as NodeFault,
+} = {}) {
   const world = await WholeCluster.deployed(
     SHIPPED.init()
-      .replace("maxSize: 3", `maxSize: ${maxSize}`)
+      .replace("maxSize: 3", `maxSize: ${maxSize}\n      ${more}`)
       .replace("minSize: 1", `minSize: ${minSize}`),
   );
   const { nomad, clock } = world;
@@ -148,4 +153,15 @@ outsideGate(() => {
       expect((await ended()).why.includes("no way back")).toBe(says);
     },
   );
+});
+
+it("shrinking keeps the fallback of a failed trial, and says why", async () => {
+  const { world, old, hosts, rollUntilTrial } = await deployed({
+    more: "heal: { checks: [mounts] }",
+  });
+  await rollUntilTrial({ settle: "8m" });
+  world.consul.setCheck(hosts()[0], { id: "mounts", status: "critical" });
+  await world.clock.advance(600);
+  expect(world.pool().members.get(old[0])?.lifecycleState).toBe("InService");
+  expect(JSON.stringify(world.table.items())).toContain("so its outdated machines stay");
 });

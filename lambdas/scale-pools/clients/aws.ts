@@ -6,6 +6,7 @@ import {
 } from "@aws-sdk/lib-dynamodb";
 import { createCapacityRecord } from "../../../core/clients/aws/capacity.ts";
 import { createSharedItems } from "../../../core/clients/aws/dynamodb.ts";
+import { createFailedLaunches } from "../../../core/clients/aws/failed-launches.ts";
 import {
   createJournalWriter,
   type JournalOptions,
@@ -32,7 +33,10 @@ import type { ScalePorts } from "../ports.ts";
 export function createTablePorts(
   client: DynamoDBDocumentClient,
   options: JournalOptions,
-): Pick<ScalePorts, "record" | "journal" | "readOperations" | "failedScalings" | "rolling"> {
+): Pick<
+  ScalePorts,
+  "record" | "journal" | "readOperations" | "failedScalings" | "failingGroups" | "rolling"
+> {
   const { table } = options;
   const readSweep = createSharedItems(client, table, SweepScalings, "the sweep's item");
 
@@ -75,6 +79,10 @@ export function createTablePorts(
       readSweep(SWEEP_ITEM, (stored) => ({ answer: stored?.failedScalings ?? [] })).catch(
         ifUnreadable([]),
       ),
+    async failingGroups() {
+      const failures = await createFailedLaunches(client, table).all().catch(ifUnreadable([]));
+      return failures.map(({ group }) => group);
+    },
     async rolling() {
       const runs = allReadable(RunItem, await query(TABLE.partitionKey, RUNS_PARTITION));
       const rolls = runs.filter(
