@@ -5,6 +5,7 @@ import { quote } from "../../core/contracts/util/text.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { again, finish, next } from "../../core/engine/engine.ts";
 import { PortError } from "../../core/engine/ports/index.ts";
+import { outage } from "../../core/health/outage.ts";
 import { PERSIST_BEFORE_ACTING, type StepResult } from "../../core/nodes/pass.ts";
 import type { HealProgress } from "../../core/nodes/record.ts";
 import { wasRestarted } from "./diagnose.ts";
@@ -27,7 +28,7 @@ const COMMAND_LISTING_SECONDS = 20;
 
 /**
  * Restarts the node's agents if that may help, at most once within `restartWindowSeconds`. During an outage of the network or
- * the servers, only the node that the circuit breaker lets through is restarted.
+ * the servers, only the node that the circuit breaker lets through has its agents restarted.
  */
 export const restartAgents: HealStep = {
   name: RESTART,
@@ -40,7 +41,8 @@ export const restartAgents: HealStep = {
     // be restarted every hour.
     if (pass.verdict.name === "tasks-failing" && wasRestarted(pass)) return next;
     const obstacle = await obstacleToRestart(pass);
-    if (!obstacle) return restart(pass);
+    if (!obstacle) return restart(pass, unitsToRestart(pass));
+    if (obstacle.inferred && (await isDockerRestartSafe(pass))) return restart(pass, ["docker"]);
     // An observed node is reported at the end of its tolerance, whatever would have delayed its repair.
     return pass.isObserving ? next : waitForObstacle(pass, obstacle);
   },
@@ -57,11 +59,16 @@ export const restartOnRequest: HealStep = {
     if (pass.pastDeadline)
       return finish("gave-up", "the node's agents could not be restarted before the deadline");
     const obstacle = await obstacleToRestart(pass);
-    return obstacle ? waitForObstacle(pass, obstacle) : restart(pass);
+    if (obstacle) return waitForObstacle(pass, obstacle);
+    return restart(pass, unitsToRestart(pass), (why) => finish("gave-up", why));
   },
 };
 
-async function restart(pass: HealPass): Promise<StepResult> {
+async function restart(
+  pass: HealPass,
+  units: readonly string[],
+  ifRefused: (why: string) => StepResult = () => next,
+): Promise<StepResult> {
   const wait = await awaitDisksInTransit(pass);
   if (wait) return wait;
   if (pass.mode === "act" && !isPlanned(pass)) {
@@ -69,29 +76,53 @@ async function restart(pass: HealPass): Promise<StepResult> {
     return again(1, PERSIST_BEFORE_ACTING);
   }
   try {
-    const units = unitsToRestart(pass).join(", ");
-    const text = `ordered a restart of ${units} through Systems Manager`;
+    const names = units.join(", ");
+    const text = `ordered a restart of ${names} through Systems Manager`;
     const repair =
       pass.verdict.weight === "well"
         ? undefined
-        : pass.asRepair(`restarted ${units} (${pass.verdict.name})`);
-    const done = await pass.act(text, () => sendRestartCommand(pass), repair);
+        : pass.asRepair(`restarted ${names} (${pass.verdict.name})`);
+    const done = await pass.act(text, () => sendRestartCommand(pass, units), repair);
     return done === "done" ? again(5, "its agents are being restarted") : next;
   } catch (error) {
-    return waitAfterUnansweredRequest(pass, error);
+    if (!isRefusal(pass, error)) return waitAfterUnansweredRequest(pass, error);
+    const why = `Systems Manager has refused the restart: ${error.message}`;
+    noteUndelivered(pass, why);
+    return ifRefused(why);
   }
+}
+
+/** Whether AWS has refused a call, which raises its alarm. Throttling is no refusal. */
+function isRefusal(pass: HealPass, error: unknown): error is PortError {
+  return error instanceof PortError && !error.isOutage && countFailure(error, pass);
+}
+
+// The driver status of a down node is stale.
+function isDockerUnhealthy({ node, healing }: HealPass): boolean {
+  return node?.status === "ready" && healing.drivers?.includes("docker") === true;
+}
+
+/**
+ * Whether an unhealthy Docker can be restarted on many nodes at once. Nomad also calls a slow daemon unhealthy, whose containers
+ * survive a restart only with the live restore of Drover's own machines.
+ */
+async function isDockerRestartSafe(pass: HealPass): Promise<boolean> {
+  const { node, ports } = pass;
+  if (!node || !isDockerUnhealthy(pass)) return false;
+  if (node.hasProbe) return true;
+  const allocations = await ports.nomad.allocations(node.id);
+  return !allocations.some(
+    ({ clientStatus, outline }) => clientStatus === "running" && outline.drivers.includes("docker"),
+  );
 }
 
 // A working Docker daemon is not restarted: without live restore, the restart stops every container.
 function unitsToRestart(pass: HealPass): readonly string[] {
   const { units } = pass.policies.heal;
-  // The driver status of a down node is stale.
-  const isDockerUnhealthy =
-    pass.node?.status === "ready" && pass.healing.drivers?.includes("docker");
   // A hung Docker daemon still looks healthy. Restarting is safe on machines with Drover's own probe, which have live restore.
   const mayHang = pass.node?.hasProbe && pass.healing.tasks?.isProbed;
   const isListed = units.some((unit) => /^docker(\.service)?$/.test(unit));
-  return (isDockerUnhealthy || mayHang) && !isListed ? ["docker", ...units] : units;
+  return (isDockerUnhealthy(pass) || mayHang) && !isListed ? ["docker", ...units] : units;
 }
 
 /** An undelivered restart may be retried after this time, if the machine's SSM agent reports again. */
@@ -111,18 +142,26 @@ function isPlanned({ healing: { restart }, now }: HealPass): boolean {
   return secondsBetween(restart.plannedAt, now) <= MAX_PLAN_AGE_SECONDS;
 }
 
-async function sendRestartCommand(pass: HealPass): Promise<"done" | "not known"> {
+async function sendRestartCommand(
+  pass: HealPass,
+  units: readonly string[],
+): Promise<"done" | "not known"> {
   const { ports, record, healing, now } = pass;
   const plannedAt = healing.restart?.plannedAt ?? now;
-  const commandId = await ports.commands.restart(record.nodeId, unitsToRestart(pass));
+  const commandId = await ports.commands.restart(record.nodeId, units);
   if (commandId) {
     advanceRestart(pass, { plannedAt, commandId });
     ports.metrics.count(METRICS.restarted);
     return "done";
   }
-  advanceRestart(pass, { plannedAt, result: "undeliverable", endedAt: now });
-  pass.saw("Systems Manager no longer knows the machine: nothing was restarted");
+  noteUndelivered(pass, "Systems Manager no longer knows the machine: nothing was restarted");
   return "not known";
+}
+
+function noteUndelivered(pass: HealPass, why: string): void {
+  const { plannedAt = pass.now } = pass.healing.restart ?? {};
+  advanceRestart(pass, { plannedAt, result: "undeliverable", endedAt: pass.now });
+  pass.saw(why);
 }
 
 // The request may have arrived anyway, so followRestart looks for the command.
@@ -153,10 +192,15 @@ export const followRestart: HealStep = {
     if (!restart || restart.endedAt) return next;
     const { commands } = pass.ports;
     const { nodeId } = pass.record;
-    const commandId = restart.commandId ?? (await commands.findRestart(nodeId, restart.plannedAt));
+    const unlessRefused = (error: unknown): undefined => {
+      if (!isRefusal(pass, error)) throw error;
+    };
+    const commandId =
+      restart.commandId ??
+      (await commands.findRestart(nodeId, restart.plannedAt).catch(unlessRefused));
     if (!commandId) return next;
     advanceRestart(pass, { ...restart, commandId });
-    const result = await commands.result(nodeId, commandId);
+    const result = await commands.result(nodeId, commandId).catch(unlessRefused);
     const hasEnded = result && result.status !== "pending";
     const hasTimedOut = secondsBetween(restart.plannedAt, pass.now) > COMMAND_TIMEOUT_SECONDS;
     if (!hasEnded && !hasTimedOut) return again(POLL_SECONDS, "its agents are being restarted");
@@ -197,6 +241,9 @@ export const verify: HealStep = {
     if (condition && restart.endedAt < condition.since) return next;
     const { verifySeconds, pollSeconds } = pass.policies.heal;
     const left = verifySeconds - secondsBetween(restart.endedAt, pass.now);
+    // Docker's restart has bypassed the breaker. If it has not helped, the alarm must not wait for the end of the tolerance.
+    if (left <= 0 && isDockerUnhealthy(pass) && (await outage(pass)))
+      pass.ports.metrics.count(METRICS.healBreakerOpen);
     if (left <= 0) return next;
     return again(
       Math.min(left, pollSeconds),

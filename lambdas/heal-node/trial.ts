@@ -15,7 +15,7 @@ import { noteLetThrough } from "./state.ts";
 // nodes.
 
 /** The outage that keeps the node's agents from being restarted. */
-export async function obstacleToRestart(pass: HealPass): Promise<Obstacle | undefined> {
+export async function obstacleToRestart(pass: HealPass): Promise<Outage | undefined> {
   const obstacle = await outage(pass);
   if (!obstacle?.inferred) return obstacle;
   return askForTrial(pass, obstacle);
@@ -84,7 +84,7 @@ async function obstacleForKeptHost(
   return obstacleInGroup(pass);
 }
 
-function withDetail(obstacle: Outage, detail: string): Obstacle {
+function withDetail(obstacle: Outage, detail: string): Outage {
   return { ...obstacle, detail: `${obstacle.detail}; ${detail}` };
 }
 
@@ -117,7 +117,7 @@ async function isBelowDesiredCapacity({ ports, record: { group } }: HealPass): P
 }
 
 /** Asks the circuit breaker to let this node through as its trial. @returns undefined if it does. */
-async function askForTrial(pass: HealPass, obstacle: Outage): Promise<Obstacle | undefined> {
+async function askForTrial(pass: HealPass, obstacle: Outage): Promise<Outage | undefined> {
   const { group, nodeId } = pass.record;
   const since = pass.healing.condition?.since;
   if (!group || !since || pass.mode !== "act") return obstacle;

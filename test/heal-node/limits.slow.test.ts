@@ -113,15 +113,22 @@ describe("too many are unhealthy at once: it is not the nodes", () => {
     expect(world.outcomes("heal-node")).toEqual(Array(4).fill("recovered"));
   });
 
-  it("counts nodes whose Docker daemon is dead", async () => {
-    const world = new HealWorld();
+  it("counts nodes whose Docker daemon is dead, and holds their replacement", async () => {
+    const world = new HealWorld({ heal: { softToleranceSeconds: 600 } });
     for (const id of world.instances.slice(0, 4)) {
       world.cluster.nomad.setDocker(world.node(id)?.id ?? "", false);
     }
     await world.clock.advance(60);
+    world.cluster.aws.runCommand.execute = () => ({ exitStatus: 1, output: "" });
     world.hint(world.first);
-    await world.clock.advance(1_790);
-    expectUntouched(world);
+    await world.clock.advance(400);
+    expect(world.metric(METRICS.healBreakerOpen)).toBeGreaterThan(0);
+    await world.clock.advance(1_390);
+    expect(world.restarts()).toMatchObject([{ parameters: { Units: ["docker"] } }]);
+    expect([world.lifecycleState(world.first), world.metric(METRICS.healReplaced)]).toEqual([
+      "InService",
+      0,
+    ]);
     expect((await world.record())?.waiting?.detail).toEqual(
       untilTrial("4 of 10 nodes; the limit is 2"),
     );
