@@ -309,6 +309,8 @@ function degraded(
   strategy: Strategy,
 ): Blocked | undefined {
   if (!isDegraded(nodeId, service)) return undefined;
+  // A service that is down has nothing to lose, and the node's replacement may be its repair.
+  if (isFailing && mayServe(service).length === 0) return undefined;
   // A failing node is itself the likely cause of unreadable checks, and must be drained eventually.
   if (service.checks !== "failed" || isFailing)
     return service.isBroken ? undefined : blocked("degraded");

@@ -10,12 +10,14 @@ import type { NomadNodeId } from "../contracts/ids.ts";
 import { isInService } from "../contracts/lifecycle.ts";
 import { addSeconds, secondsBetween } from "../contracts/util/time.ts";
 import { ifUnreadable } from "../engine/stored.ts";
+import { hasFailed, keptVolumesIn } from "../health/kept-volumes.ts";
 import { readPlaceableElsewhere, readPlacement } from "./capacity.ts";
 import { isKeptService, keptVolumeDemandsOf } from "./kept-volumes.ts";
 import {
   demandsOf,
   isDegraded,
   isGuarded,
+  mayServe,
   type Snapshot,
   withFewerSurges,
   withoutSurge,
@@ -108,7 +110,7 @@ export async function takeSnapshot(
       Promise.all(
         found.map(async (service) => ({
           ...service,
-          isBroken: broken.includes(service),
+          isBroken: broken.includes(service) || (await isDownOnFailedVolume(subject, service)),
           isSurgedByOther: await isSurgedByOther(subject, drainId, service, leaving),
           mayScale: surges(service) && (await nomad.mayScale(service.group.namespace)),
           ...(isKeptService(service, policy) && { deployment: await readDeployment(service) }),
@@ -141,6 +143,14 @@ export async function takeSnapshot(
     diskCollection,
     unsurged,
   };
+}
+
+/** Healing keeps the host of a damaged volume. The owner's restore must not wait for its job to recover there. */
+async function isDownOnFailedVolume(subject: Subject, service: Service): Promise<boolean> {
+  const { config, group, instanceId, policies, ports } = subject;
+  if (!isKeptService(service, policies.disruption) || mayServe(service).length > 0) return false;
+  const checks = ports.consul && (await orUnread(subject, ports.consul.checks(instanceId)));
+  return keptVolumesIn(config, group).some((volume) => hasFailed(volume, checks ?? []));
 }
 
 /** Whether a group of the node's pool can grow, or has instances on their way. */

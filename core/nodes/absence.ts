@@ -52,11 +52,16 @@ export const awaitCertificate: Step = {
     const { introduced, standby, nomadReadyAt } = record.progress.join ?? {};
     const isShort = secondsBetween(now, record.deadlineAt) < joinPolicy.timeoutSeconds / 2;
     if (!isShort || nomadReadyAt || !(introduced ?? standby)) return next;
-    if (await ports.introductions?.awaitsCertificate(pass.instanceId))
-      postpone(pass, addSeconds(now, joinPolicy.timeoutSeconds));
+    if (await ports.introductions?.awaitsCertificate(pass.instanceId)) renewTimeout(pass);
     return next;
   },
 };
+
+/** Starts the join's timeout again, for a machine that can't go on without Drover. */
+export function renewTimeout(pass: Pass): void {
+  const { record, now, joinPolicy } = pass;
+  postpone(pass, later(record.deadlineAt, addSeconds(now, joinPolicy.timeoutSeconds)));
+}
 
 /** No hook holds an instance for longer. This also ends the wait of a late join, which has no hook. */
 const MAX_JOIN_SECONDS = 48 * 3_600;

@@ -92,6 +92,7 @@ export const CLIENT_WRITERS = {
     "join.smokePassedAt",
     "join.consulFailedAt",
     "join.awaited",
+    "join.shutdowns",
     "join.volumeWait",
     "join.hasOtherCause",
     "join.hasOutlastedHook",

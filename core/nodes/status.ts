@@ -1,5 +1,6 @@
 import { jobName } from "../cluster/job-names.ts";
 import { hasReached, type Phase, phaseOf, stateOf } from "../cluster/phase.ts";
+import { ATTACH_OR_MOUNT_ERROR } from "../contracts/stored/local-data.ts";
 import { hasFailedToJoin, type NodeItem, type Progress } from "../contracts/stored/node-item.ts";
 import { isLasting } from "../contracts/stored/run-item.ts";
 import { CODES } from "../contracts/stored/table.ts";
@@ -110,7 +111,7 @@ interface HandoverStatus {
 interface HealthStatus {
   /** Why the instance did not come up. */
   readonly whyNotJoined: string | undefined;
-  /** A dead machine or a kept volume keeps the instance from joining, and not its image. */
+  /** A dead machine or the state of a kept volume keeps the instance from joining, and not its image. */
   readonly hasOtherCause: boolean;
   /** The instance did not come up, and join-client is still watching or replacing it. */
   readonly isFailedJoin: boolean;
@@ -245,7 +246,9 @@ function healthStatusOf(record: NodeItem): HealthStatus {
   );
   return {
     whyNotJoined: join?.verdict?.why,
-    hasOtherCause: Boolean(join?.hasOtherCause ?? join?.volumeWait),
+    hasOtherCause:
+      Boolean(join?.hasOtherCause ?? join?.volumeWait) &&
+      !ATTACH_OR_MOUNT_ERROR.test((record.progress.gaveUp ?? record.waiting)?.why ?? ""),
     isFailedJoin: hasFailedToJoin(record),
     condition: condition && {
       verdict: condition.verdict,

@@ -118,7 +118,7 @@ const MAX_JUDGED = 20;
 
 /**
  * Rejects a new image if one of its machines failed to join during the trial, or has made the roll stop. If no replacement was
- * launched at all, or a kept pool's has died or can't mount, the image is not the cause.
+ * launched at all, or a kept pool's has died or has found its volume in use or damaged, the image is not the cause.
  * @returns the reason, if this call has rejected the image.
  */
 function judgeImage(roll: Roll, { fleet }: PatchState): string | undefined {

@@ -15,6 +15,7 @@ import { again, finish, next } from "../../core/engine/engine.ts";
 import { ifUnreadable } from "../../core/engine/stored.ts";
 import { findingsOf } from "../../core/health/conditions.ts";
 import { signsInNomad } from "../../core/health/signs.ts";
+import { renewTimeout } from "../../core/nodes/absence.ts";
 import { endSmokeRun } from "../../core/nodes/clean-up.ts";
 import { admitNode, confirmClaim, ownsCordon } from "../../core/nodes/cordons.ts";
 import { isInOwnHandover } from "../../core/nodes/handover.ts";
@@ -46,7 +47,9 @@ export const checkInstance: JoinStep = {
     if (result.kind !== "next") return result;
     if (pass.mode !== "act" && (await endsOwnHandover(pass))) pass.overrideMode();
     // Checked after the read: the hook also gets heartbeats in pause mode, and heartbeats depend on the lifecycle state.
-    return pass.mode === "pause" ? PAUSED : next;
+    if (pass.mode !== "pause") return next;
+    renewTimeout(pass);
+    return PAUSED;
   },
 };
 
@@ -62,7 +65,8 @@ async function endsOwnHandover(pass: JoinPass): Promise<boolean> {
 }
 
 async function readLifecycle(pass: JoinPass): Promise<StepResult> {
-  const recent = recentLifecycle(pass);
+  // Past the deadline, the hook may just have timed out.
+  const recent = !(pass.pastDeadline && pass.openHooks.length > 0) && recentLifecycle(pass);
   if (recent) {
     pass.lifecycle = recent;
     return next;

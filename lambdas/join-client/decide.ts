@@ -18,9 +18,10 @@ import { admitNode, claimOf, dropClaim, ownsCordon } from "../../core/nodes/cord
 import { isLate, readZone } from "../../core/nodes/node.ts";
 import type { Pass } from "../../core/nodes/pass.ts";
 import { attempt, PERSIST_BEFORE_ACTING, type StepResult } from "../../core/nodes/pass.ts";
+import { IS_RAFT_PEER, isRaftPeer } from "../../core/nodes/raft-peers.ts";
 import type { Outcome } from "../../core/nodes/record.ts";
 import { clearSetupFailure } from "../../core/nodes/setup.ts";
-import { describeTakeover } from "../../core/nodes/status.ts";
+import { describeTakeover, statusOf } from "../../core/nodes/status.ts";
 import { consulAlive, MODE_SECONDS, nomadReady, OTHERS_CORDON } from "./checks.ts";
 import { cordon } from "./cordon.ts";
 import { renewIntroduction, vaultProven } from "./introduce.ts";
@@ -94,7 +95,8 @@ async function abandonForOtherCause(pass: JoinPass, why: string): Promise<boolea
   if (pass.mode !== "act") return false;
   noteVerdict(pass, { at: pass.now, abandon: true, why, seen: await readJoinDiagnostics(pass) });
   pass.ports.metrics.count(METRICS.joinAbandoned);
-  pass.saw("the instance is abandoned; its image is not taken for the cause", CODES.otherCause);
+  if (statusOf(pass.record).hasOtherCause)
+    pass.saw("the instance is abandoned; its image is not taken for the cause", CODES.otherCause);
   return true;
 }
 
@@ -104,25 +106,28 @@ async function decideWithBreaker(pass: JoinPass, why: string): Promise<boolean> 
   const { group, nodeId } = record;
   if (!group) return false;
   const seen = await readJoinDiagnostics(pass);
+  // While Nomad can't be read, the launch ends as it would at the timeout of its hook.
+  const isServer = await orUnread(pass, isRaftPeer(pass));
   const { abandons: most, windowSeconds } = joinPolicy.breaker;
   const breakerAnswer = await pass.act(
     "checked whether the breaker allows abandoning the instance",
     async () => {
       // Without a hook, nothing would terminate the instance. The instance stays in service, and is watched.
-      if (!record.intents.some(({ hook }) => hook)) return "open";
+      if (!record.intents.some(({ hook }) => hook) || isServer) return "open";
       const answer = await ports.breaker.ask("launch", group, nodeId, { most, windowSeconds });
       return answer === "open" ? answer : answer.count;
     },
   );
   if (breakerAnswer === "held back" || breakerAnswer === "done") return false;
   const abandon = breakerAnswer !== "open";
-  noteVerdict(pass, { at, abandon, why, seen });
+  const kept = isServer ? `; the instance ${IS_RAFT_PEER}` : "";
+  noteVerdict(pass, { at, abandon, why: why + kept, seen });
   // A machine from a launch template of 0.8.0 writes the error of its mount only to the console.
   if (scriptLinesOf(seen.join("\n")).some((line) => line.startsWith(KEPT_VOLUME_FAILURE)))
     ports.metrics.count(METRICS.keptVolumeFailed);
   // After a failed late join, an instance refresh is not cancelled: the instance was already in service, and the refresh may be
   // about to replace it.
-  if (isLate(pass)) return true;
+  if (isLate(pass) || isServer) return true;
   const limitText = `${most} within ${windowSeconds / 60} min`;
   if (abandon) {
     ports.metrics.count(METRICS.joinAbandoned);

@@ -1,4 +1,5 @@
 import { orUnread } from "../../core/cluster/failed-calls.ts";
+import { InstanceId } from "../../core/contracts/ids.ts";
 import { METRICS } from "../../core/contracts/names.ts";
 import { oneLine } from "../../core/contracts/util/text.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
@@ -16,7 +17,7 @@ import {
 const MAX_CHARACTERS = 500;
 
 /** As mount-kept-volumes.sh says it. That is normal while the former instance shuts down. */
-const STILL_ATTACHED = /^kept volume \S+ for \S+ is still attached to /;
+const STILL_ATTACHED = /^kept volume \S+ for \S+ is still attached to (i-\w+)/;
 
 /** Follows the machine's report on its kept volumes, which it mounts before it starts Nomad. */
 export const awaitMount: JoinStep = {
@@ -27,19 +28,28 @@ export const awaitMount: JoinStep = {
     const report = await orUnread(pass, introductions.report(pass.nodeId));
     const { mounted, mountError } = report && "pulled" in report ? report : {};
     if (mounted) noteTakeover(pass, { volumes: oneLine(mounted.join(", "), MAX_CHARACTERS) });
+    const { unproven } = pass.record.progress.takeover ?? {};
     // If Nomad runs, the machine has only failed to report its success.
     if (!mountError || (await readCurrentNode(pass))) {
-      if (report) noteVolumeWait(pass, undefined);
+      // Without proof that the volume is free, only the result of a mount ends the wait for it.
+      if (unproven ? (mounted ?? mountError) : report) noteVolumeWait(pass, undefined);
       return next;
     }
     const error = oneLine(mountError, MAX_CHARACTERS);
-    const isExpected = STILL_ATTACHED.test(error);
-    if (await reportVolumeWait(pass, error, isExpected)) return next;
+    const [, holder] = STILL_ATTACHED.exec(error) ?? [];
+    // A new instance would find the volume in use too, and EC2 may grant none.
+    if (await isShuttingDown(pass, holder)) pass.allow(pass.joinPolicy.timeoutSeconds);
+    if (await reportVolumeWait(pass, error, holder !== undefined)) return next;
     if (!pass.pastDeadline) return again(pass.joinPolicy.pollSeconds, error);
     giveUpOnMachine(pass, error);
     return next;
   },
 };
+
+async function isShuttingDown({ ports }: JoinPass, holder: string | undefined): Promise<boolean> {
+  const { data: id } = InstanceId.safeParse(holder);
+  return id !== undefined && (await ports.compute.instance(id))?.state === "shutting-down";
+}
 
 /** Longer than an ordinary shutdown and detachment. */
 const EXPECTED_SECONDS = 240;

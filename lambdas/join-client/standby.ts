@@ -4,6 +4,7 @@ import type { InstanceId } from "../../core/contracts/ids.ts";
 import { isHeldForDrain, isLaunching, isTerminating } from "../../core/contracts/lifecycle.ts";
 import { isUnjoined } from "../../core/contracts/stored/node-item.ts";
 import { CODES } from "../../core/contracts/stored/table.ts";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { again, next } from "../../core/engine/engine.ts";
 import { ifUnreadable } from "../../core/engine/stored.ts";
 import { hasGivenUpVolumes, isHostDown } from "../../core/nodes/handover.ts";
@@ -17,6 +18,7 @@ import {
   type JoinPass,
   type JoinStep,
   noteAwaited,
+  noteShutdown,
   noteTakeover,
 } from "./state.ts";
 
@@ -94,13 +96,14 @@ async function readUnlisted(
 
 /**
  * @returns undefined if the member runs no job now, and will not run one later. `unproven` if it is down in a zone that the group
- *   has left: if that zone is dead, its instances do not end for hours.
+ *   has left, or stuck in its shutdown: an instance in a dead zone or on a failed host may not end for hours.
  */
 async function asPredecessor(
-  { ports, record: own }: JoinPass,
+  pass: JoinPass,
   self: GroupMember,
   member: Candidate,
 ): Promise<Predecessor | "unproven" | undefined> {
+  const { ports, record: own } = pass;
   const { instanceId } = member;
   const record = await ports.nodes.get(instanceId).catch(ifUnreadable(undefined));
   const status = record && statusOf(record);
@@ -118,9 +121,21 @@ async function asPredecessor(
   // A node that is missing may have been purged.
   const hasNeverJoined = nodes.length === 0 && record !== undefined && !record.nomadNodeId;
   if (hasNeverJoined) return undefined;
-  return isInOtherZone && (await isHostDown(ports, instanceId, nodes))
+  const mayNotEnd = isInOtherZone || (await isStuckInShutdown(pass, instanceId));
+  return mayNotEnd && (await isHostDown(ports, instanceId, nodes))
     ? "unproven"
     : { ...member, status };
+}
+
+const STUCK_SECONDS = 600;
+/** What a machine's shutdown allows beyond the time for its tasks to stop. */
+const STOP_MARGIN_SECONDS = 60;
+
+/** Whether this join has seen the instance shutting down for longer than a working machine can take. */
+async function isStuckInShutdown(pass: JoinPass, id: InstanceId): Promise<boolean> {
+  if ((await pass.ports.compute.instance(id))?.state !== "shutting-down") return false;
+  const stopSeconds = pass.policies.drain.maxKillTimeoutSeconds + STOP_MARGIN_SECONDS;
+  return secondsBetween(noteShutdown(pass, id), pass.now) >= Math.max(STUCK_SECONDS, stopSeconds);
 }
 
 function isPastHooks(member: GroupMember): boolean {

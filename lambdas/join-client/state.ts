@@ -114,11 +114,19 @@ export function noteAwaited(pass: JoinPass, id: InstanceId): void {
   if (!awaited.includes(id)) write(pass, { join: { awaited: [...awaited, id] } });
 }
 
+/** @returns when this join first saw the instance shutting down. */
+export function noteShutdown(pass: JoinPass, id: InstanceId): Date {
+  const { shutdowns = [] } = pass.joining;
+  const known = shutdowns.find((each) => each.id === id);
+  if (!known) write(pass, { join: { shutdowns: [...shutdowns, { id, since: pass.now }] } });
+  return known?.since ?? pass.now;
+}
+
 export function noteTakeover(pass: JoinPass, change: Progress["takeover"]): void {
   write(pass, { takeover: { ...pass.record.progress.takeover, ...change } });
 }
 
-/** Gives up on the join for a cause that lies in this one machine or in a kept volume, and not in the group's image. */
+/** Gives up on the join for a cause that the breaker does not count: a dead machine, or a kept volume. */
 export function giveUpOnMachine(pass: JoinPass, why: string): void {
   giveUp(pass, why);
   write(pass, { join: { hasOtherCause: true } });

@@ -31,9 +31,11 @@ export class KeptDisk {
     return this.isDamaged ? `${volume} has no readable file system` : undefined;
   }
 
-  /** What watch-kept-volumes.sh tells Consul when the file system fails on its holder, or works again. */
+  /** What watch-kept-volumes.sh tells Consul when the file system fails on its holder, or works again. The job `db` fails its check meanwhile. */
   setFailed(path: string, isFailed = true): void {
-    const { consul } = this.#world;
+    const { consul, nomad } = this.#world;
+    const fault = { how: "check", hitsRunning: true, jobs: ["db"] } as const;
+    nomad.setFault(this.#world.nodeId(this.holder), isFailed ? fault : undefined);
     const agent = consul.members.agents.get(this.holder);
     const id = failedVolumeService(path);
     agent.services = agent.services.filter((each) => each.id !== id);

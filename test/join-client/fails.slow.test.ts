@@ -346,3 +346,13 @@ it("abandons again when the window is over", async () => {
   const late = scenario.launchOne();
   expect(await scenario.finished(late, 7_200)).toBe("abandoned");
 });
+
+it("an instance that fails to join stays if it is also a Nomad server", async () => {
+  const scenario = new Launches({ image: firstFails({ kind: "no-consul" }), join });
+  const { aws, nomad } = scenario.cluster;
+  const id = scenario.launchOne();
+  Object.assign(nomad.servers.all[0], { address: `${aws.ec2.get(id).privateIpAddress}:4647` });
+  expect(await scenario.finished(id, 7_200)).toBe("let-in-unproven");
+  expect((await scenario.record(id)).finished.why).toContain("also a Nomad server");
+  expect(aws.ec2.get(id).state).toBe("running");
+});

@@ -3,7 +3,7 @@ import { describe, expect, it } from "vitest";
 import { METRICS } from "../../core/contracts/names.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { gateRow } from "../helpers/gate.ts";
-import { KeptCluster, PATCHING } from "../helpers/kept-cluster.ts";
+import { HANDOVER_SECONDS, KeptCluster, PATCHING } from "../helpers/kept-cluster.ts";
 import type { KeptDisk } from "../helpers/kept-volumes.ts";
 
 const BOOT = { bootSeconds: 120 };
@@ -11,6 +11,8 @@ const BOOT = { bootSeconds: 120 };
 const LAUNCH_SECONDS = 6;
 const BACK_SECONDS = LAUNCH_SECONDS + BOOT.bootSeconds + 180;
 const TOLD_SECONDS = 300;
+/** For how long healing lets a failed volume recover. */
+const TOLERANCE_SECONDS = 600;
 
 /** Each returns the volume that the replacement mounts. */
 const CAUSES: Record<string, (cluster: KeptCluster) => KeptDisk> = {
@@ -38,9 +40,18 @@ const STEPS: Record<string, (cluster: KeptCluster) => unknown> = {
     world.aws.ec2.get(first).state === "terminated",
 };
 
+const STUCK = "the dead host stays in shutting-down";
+const STUCK_SECONDS = 600;
+
 const FAULTS: Record<string, (cluster: KeptCluster, disk: KeptDisk) => unknown> = {
   "the old host dies": (cluster) => cluster.kill(cluster.first),
   "the old host is cut off": (cluster) => cluster.cutOff(cluster.first),
+  [STUCK](cluster) {
+    cluster.world.aws.ec2.shutdownSeconds.set(cluster.first, 3 * 3_600);
+    return cluster.kill(cluster.first);
+  },
+  "the old volume fails": ({ world, first, firstDisk }) =>
+    world.aws.ec2.get(first).state === "running" && firstDisk.setFailed("/srv/volumes/data"),
   "the standby dies": (cluster) => cluster.kill(cluster.standby),
   "the mount fails": (_, disk) => Object.assign(disk, { isDamaged: true }),
   "Drover is paused": ({ world }) => world.turn("pause"),
@@ -63,14 +74,27 @@ describe.each(gateRow(Object.keys(CAUSES), "a restore"))("in %s", (cause) => {
       if (disk.isDamaged && !isMounted) {
         await cluster.until(() => cluster.mailed.includes("has no readable file system"), 600);
         expect(secondsBetween(gaps[0].at, world.clock.now())).toBeLessThanOrEqual(TOLD_SECONDS);
+      } else if (fault === STUCK) {
+        await world.clock.advance(BACK_SECONDS + STUCK_SECONDS);
+        if (disk.holder === cluster.first) {
+          expect([cluster.host, cluster.mailed.includes("volume-not-mounted")]).toEqual([
+            undefined,
+            true,
+          ]);
+          // The owner detaches the volume by force.
+          disk.holder = undefined;
+          await world.clock.advance(HANDOVER_SECONDS);
+        }
+        expect([undefined, cluster.first]).not.toContain(cluster.host);
       } else {
         // A host that is cut off still runs the job, but nobody finds it.
         if (fault.includes("old host"))
           await cluster.until(() => cluster.host && cluster.host !== cluster.first, BACK_SECONDS);
-        await world.clock.advance(2 * BACK_SECONDS);
+        const limit = BACK_SECONDS + (fault === "the old volume fails" ? TOLERANCE_SECONDS : 0);
+        await world.clock.advance(BACK_SECONDS + limit);
         const journal = cluster.journal.slice(-90).join("\n");
         expect(cluster.host, journal).toBeDefined();
-        expect(cluster.downSeconds, journal).toBeLessThanOrEqual(BACK_SECONDS);
+        expect(cluster.downSeconds, journal).toBeLessThanOrEqual(limit);
       }
       expect([cluster.hadTwoNodes, cluster.hadTwoWriters]).toEqual([false, false]);
       expect([...world.counted]).not.toContain(METRICS.imageRejected);

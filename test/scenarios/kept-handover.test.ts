@@ -547,7 +547,7 @@ outsideGate(() => {
 
     it("the host is replaced once its standby is ready", async () => {
       const { world, nomad, clock, host } = await stuck(false);
-      await clock.until(() => nomad.serving("db").some(({ nodeName }) => nodeName !== host), 3_600);
+      await clock.until(() => nomad.serving("db").some(({ nodeName }) => nodeName !== host), 1_200);
       expect(world.history(host).join("\n")).toMatch(
         /is ready to take over.*told Auto Scaling to replace/s,
       );

@@ -47,6 +47,10 @@ export const KEPT_VOLUME_TAGS = {
 /** How mount-kept-volumes.sh begins a line on the console when it can't attach or mount a kept volume. */
 export const KEPT_VOLUME_FAILURE = "drover: kept volume ";
 
+/** The errors of that script that a machine's image can cause, with a broken `aws` command, udev rule or kernel. */
+export const ATTACH_OR_MOUNT_ERROR =
+  /^kept volume \S+ for \S+ (can't be (described|attached|mounted)|has not appeared as a device)/;
+
 /** The data that a task group has written on an instance. */
 const HeldData = z.object({
   namespace: z.string(),

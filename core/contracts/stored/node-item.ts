@@ -129,6 +129,11 @@ const JoinItem = z.object({
   standby: z.object({ images: z.array(z.string()).readonly() }).optional(),
   /** The instances that had not given up the kept volumes. Auto Scaling may forget them before EC2 has ended them. */
   awaited: z.array(InstanceId).readonly().optional(),
+  /** Since when this join has seen those instances shutting down. */
+  shutdowns: z
+    .array(z.object({ id: InstanceId, since: Instant }))
+    .readonly()
+    .optional(),
   /** A machine outside AWS has been told to fetch its introduction. */
   isWoken: z.boolean().optional(),
   /** A replacement server, which must join the existing servers and not bootstrap a cluster. */
@@ -150,7 +155,7 @@ const JoinItem = z.object({
   consulFailedAt: Instant.optional(),
   /** Since when the machine can't get its kept volumes, and whether the owner was told why. */
   volumeWait: z.object({ since: Instant, isReported: z.boolean().optional() }).optional(),
-  /** The join was given up for a dead machine or for a kept volume, which says nothing about the group's image. */
+  /** The join was given up for a dead machine or for a kept volume, which the breaker does not count. */
   hasOtherCause: z.boolean().optional(),
   /** A kept pool's launch hook has timed out, and has let the instance into service before it had joined. */
   hasOutlastedHook: z.boolean().optional(),
@@ -456,7 +461,7 @@ const ProgressItem = z.object({
     .object({
       /** The kept volumes that it has mounted, in its own words. */
       volumes: z.string().optional(),
-      /** An instance in another zone, which was down, but not proven to have stopped writing. */
+      /** An instance in another zone or stuck in its shutdown, which was down, but not proven to have stopped writing. */
       unproven: InstanceId.optional(),
       /** When the join went on without that proof. */
       unprovenAt: Instant.optional(),

@@ -14,6 +14,8 @@ const REMEMBERED_SECONDS = 3_600;
 /** EC2's instances and the way they come and go. */
 export class Instances {
   readonly consoles: Ec2Consoles;
+  /** For how long an instance stays in `shutting-down`, if not for the usual time. On a failed host that can be hours. */
+  readonly shutdownSeconds = new Map<string, number>();
   protected readonly context: AwsContext;
   readonly #timings: Ec2Timings;
   readonly #instances = new Map<string, Ec2Instance>();
@@ -91,7 +93,8 @@ export class Instances {
     const { state } = this.get(id);
     if (state === "shutting-down" || state === "terminated") return this.get(id);
     this.#move(id, state, { state: "shutting-down" });
-    this.context.clock.in(this.#timings.shuttingDownSeconds, () => {
+    const seconds = this.shutdownSeconds.get(id) ?? this.#timings.shuttingDownSeconds;
+    this.context.clock.in(seconds, () => {
       const gone = { state: "terminated", privateDnsName: "", privateIpAddress: "" } as const;
       this.#move(id, "shutting-down", gone);
       this.context.clock.in(REMEMBERED_SECONDS, () => {
