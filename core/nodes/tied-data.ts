@@ -33,20 +33,24 @@ async function isNeeded(pass: Pass, data: HeldData): Promise<boolean> {
   if (data.leaveData === false) return true;
   // "Not found" has to be said twice.
   const service = (await readService(pass, data)) ?? (await readService(pass, data));
-  // An owner who stops the job after the report has not given its data up.
-  if (!service) return pass.record.progress.heal?.keptForDataAt !== undefined;
+  // An owner who stops the job while its node is down has not given its data up.
+  if (!service) return true;
   const { group, responding } = service;
   const isMounted = data.localData.some((each) => group.localData.includes(each));
   const servesElsewhere = responding.some(({ nodeId }) => nodeId !== pass.node?.id);
   return isMounted && !servesElsewhere && isTied(pass, group);
 }
 
+const UNEVALUATED = ["regexp", "version", "<", "<=", ">", ">="];
+
 /** Whether a constraint or a host volume rules out the other nodes, whatever their capacity. */
 async function isTied(pass: Pass, group: TaskGroup): Promise<boolean> {
   if (isUnconstrained(group)) return false;
-  // Drover can't evaluate every way to name a node.
-  if (group.constraints.some(({ attribute, operator }) => isUnique(attribute) && operator !== "!="))
-    return true;
+  // A constraint that Drover can't evaluate may be why the service runs nowhere.
+  const isInDoubt = group.constraints.some(({ attribute, operator }) =>
+    isUnique(attribute) ? operator !== "!=" : UNEVALUATED.includes(operator),
+  );
+  if (isInDoubt) return true;
   const demand = withoutResources(firstFreeName(group, new Set()), group);
   return (await readPlaceableElsewhere(pass, pass.node, [demand])).length === 0;
 }

@@ -48,6 +48,13 @@ describe("the down host of a pinned database", () => {
     expect(pool.isUp()).toBe(false);
   });
 
+  it("stays if its owner stops the job before the report", async () => {
+    const pool = await breakHost(await twinPool({ jobs }), 180);
+    pool.nomad.stopJob("db");
+    await pool.clock.advance(900);
+    expect([pool.isUp(), reports(pool).length]).toEqual([true, 1]);
+  });
+
   it("stays after a request that accepts no loss", async () => {
     const pool = await breakHost(await twinPool({ jobs }));
     await replaceNode(pool, pool.id);
@@ -137,6 +144,19 @@ describe("a down node", () => {
       ({ nomad, cluster, id, others }) => {
         for (const each of [id, ...others]) nomad.node(cluster.nodeId(each)).hostVolumes = ["data"];
         nomad.registerJob({ id: "db", hostVolume: "data", memoryMb: 1_000 });
+      },
+    ],
+    [
+      "a constraint that Drover can't evaluate",
+      true,
+      {
+        jobs: () => [
+          {
+            ...DB,
+            constraints: [{ attribute: "node.datacenter", operator: "regexp", value: "." }],
+          },
+        ],
+        isFull: true,
       },
     ],
     ["a sticky disk", false, { jobs: disk({}) }],
