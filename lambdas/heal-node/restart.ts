@@ -28,7 +28,7 @@ const COMMAND_LISTING_SECONDS = 20;
 
 /**
  * Restarts the node's agents if that may help, at most once within `restartWindowSeconds`. During an outage of the network or
- * the servers, only the node that the circuit breaker lets through has its agents restarted.
+ * the servers, that takes an unhealthy Docker or a trial of the circuit breaker.
  */
 export const restartAgents: HealStep = {
   name: RESTART,
@@ -42,7 +42,8 @@ export const restartAgents: HealStep = {
     if (pass.verdict.name === "tasks-failing" && wasRestarted(pass)) return next;
     const obstacle = await obstacleToRestart(pass);
     if (!obstacle) return restart(pass, unitsToRestart(pass));
-    if (obstacle.inferred && (await isDockerRestartSafe(pass))) return restart(pass, ["docker"]);
+    const units = obstacle.inferred && (await unitsExemptFromBreaker(pass));
+    if (units) return restart(pass, units);
     // An observed node is reported at the end of its tolerance, whatever would have delayed its repair.
     return pass.isObserving ? next : waitForObstacle(pass, obstacle);
   },
@@ -103,17 +104,19 @@ function isDockerUnhealthy({ node, healing }: HealPass): boolean {
 }
 
 /**
- * Whether an unhealthy Docker can be restarted on many nodes at once. Nomad also calls a slow daemon unhealthy, whose containers
+ * What can be restarted on many nodes at once, for an unhealthy Docker. Nomad also calls a slow daemon unhealthy, whose containers
  * survive a restart only with the live restore of Drover's own machines.
  */
-async function isDockerRestartSafe(pass: HealPass): Promise<boolean> {
+async function unitsExemptFromBreaker(pass: HealPass): Promise<readonly string[] | undefined> {
   const { node, ports } = pass;
-  if (!node || !isDockerUnhealthy(pass)) return false;
-  if (node.hasProbe) return true;
+  if (!node || !isDockerUnhealthy(pass)) return undefined;
+  if (node.hasProbe) return unitsToRestart(pass);
   const allocations = await ports.nomad.allocations(node.id);
-  return !allocations.some(
+  const hasContainers = allocations.some(
     ({ clientStatus, outline }) => clientStatus === "running" && outline.drivers.includes("docker"),
   );
+  // A team's own agent may drain its other tasks when it stops.
+  return hasContainers ? undefined : ["docker"];
 }
 
 // A working Docker daemon is not restarted: without live restore, the restart stops every container.

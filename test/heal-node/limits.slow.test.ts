@@ -124,7 +124,7 @@ describe("too many are unhealthy at once: it is not the nodes", () => {
     await world.clock.advance(400);
     expect(world.metric(METRICS.healBreakerOpen)).toBeGreaterThan(0);
     await world.clock.advance(1_390);
-    expect(world.restarts()).toMatchObject([{ parameters: { Units: ["docker"] } }]);
+    expect(world.restarts()).toMatchObject([{ parameters: { Units: ["docker consul nomad"] } }]);
     expect([world.lifecycleState(world.first), world.metric(METRICS.healReplaced)]).toEqual([
       "InService",
       0,

@@ -41,7 +41,7 @@ describe("an unhealthy Docker on all nodes", () => {
     await world.clock.advance(60);
     for (const id of world.serving()) world.nomad.setDocker(world.nodeId(id), false);
     await world.clock.advance(300);
-    expect(restartedUnits(world)).toEqual(["docker", "docker", "docker"]);
+    expect(restartedUnits(world)).toEqual(Array(3).fill("docker consul nomad"));
   });
 });
 

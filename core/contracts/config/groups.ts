@@ -168,7 +168,7 @@ export const HealPolicy = z.strictObject({
   breaker: z
     .strictObject({
       unhealthy: Share.default("20%").describe(
-        "If more of the pool is unhealthy, [no agent is restarted, and no node is replaced](../alarms.md#heal-breaker-open).",
+        "If more of the pool is unhealthy, [only an unhealthy Docker is repaired](../alarms.md#heal-breaker-open).",
       ),
       replacements: z
         .number()
