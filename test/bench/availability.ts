@@ -74,6 +74,8 @@ async function measure(pools: Pools, pool: string, name: Name, way: Way) {
   let seconds = Number.NaN;
   const secondsDown = await job.secondsDownWhile(async () => {
     seconds = await WAYS[way]({ pools, job, host, name });
+    // Until Drover has restored the count, the second replica alone would pass for a settled job.
+    if (way === "drover" && name === "single-copy") await pools.finished(host, "drained");
     if (name !== "full-pool") await job.settled();
   });
   // A task counts as killed if it still ran when its instance went off, or was stopped and has no replacement.
