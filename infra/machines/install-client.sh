@@ -5,6 +5,8 @@
 DNS_ADDRESS=169.254.0.53
 
 install_client() {
+  # Outside AWS the machine's own address may depend on the MAC address of its owner's bridge.
+  [ -n "${NODE_ID:-}" ] || keep_mac_addresses
   install_packages "${CLIENT_PACKAGES[@]}"
   install_program cni-plugins
   install -D --mode 755 "$files/prepare-client.sh" "$root/usr/local/sbin/drover-prepare-client"
@@ -43,6 +45,18 @@ WantedBy=docker.service"
   build_probe_image
   mount_volumes
   if [ -e "$files/scaled-group" ]; then report_reservations; fi
+}
+
+# udev may change a new device's MAC address after the CNI plugin has recorded it. A restarted Nomad compares both, and
+# fails the allocation.
+keep_mac_addresses() {
+  write /etc/systemd/network/90-drover.link <<EOF
+[Match]
+Driver=veth bridge
+
+[Link]
+MACAddressPolicy=none
+EOF
 }
 
 # Nomad runs two log processes beside each container and counts neither, and a larger machine has more containers.

@@ -18,6 +18,8 @@ PARAMETER_PATH=${PARAMETER_PATH:-/drover/nodes} # introduction.path of Drover's 
 ROOT=${ROOT:-} # what the default paths begin with
 CONSUL_DATA=${CONSUL_DATA:-$ROOT/opt/consul}
 CONSUL_CONFIG=${CONSUL_CONFIG:-$ROOT/etc/consul.d/90-drover.json}
+# Beside an existing cluster, true makes the node's token the default token of its Consul agent, in place of yours.
+CONSUL_TOKEN_AS_DEFAULT=${CONSUL_TOKEN_AS_DEFAULT:-false}
 NOMAD_CONFIG=${NOMAD_CONFIG:-$ROOT/etc/nomad.d/90-drover.json}
 NOMAD_DATA=${NOMAD_DATA:-$ROOT/opt/nomad/data}
 # In memory, and root's alone.
@@ -207,7 +209,7 @@ place() { # agent, file
 
 # Consul and Nomad read every file of their folders; these hold what is this instance's alone.
 configure_consul() { # introduction
-  jq --arg instance "$instance" '{
+  jq --arg instance "$instance" --argjson as_default "$CONSUL_TOKEN_AS_DEFAULT" '{
     node_name: .nodeName,
     node_meta: {instance_id: $instance},
     encrypt: .cluster.consulGossipKey,
@@ -215,7 +217,9 @@ configure_consul() { # introduction
     acl: (
       # This token may register any service, so requests without a token must not get it as the default.
       if .cluster then {tokens: {agent: .consulToken, dns: .consulToken}}
-      elif .consulToken then {tokens: {agent: .consulToken, default: .consulToken}}
+      elif .consulToken and $as_default then {tokens: {agent: .consulToken, default: .consulToken}}
+      # A node identity reads no other node and no key, so as the default it would break DNS and KV.
+      elif .consulToken then {tokens: {agent: .consulToken}}
       else null end
     ),
   } | del(.. | nulls)' "$1" >"$CONSUL_CONFIG.new"
@@ -322,6 +326,7 @@ start_agents_again() { # introduction
   systemctl restart nomad
 }
 
+[[ $CONSUL_TOKEN_AS_DEFAULT =~ ^(true|false)$ ]] || fail "CONSUL_TOKEN_AS_DEFAULT must be true or false"
 if [ -n "${NODE_ID:-}" ]; then
   instance=$NODE_ID region=$AWS_REGION
 else
@@ -354,7 +359,12 @@ say "$instance is introduced as $(jq --raw-output .nodeName "$work/introduction"
 if jq --exit-status .vault "$work/introduction" >/dev/null; then
   log_in_to_vault "$work/introduction"
 fi
-configure_consul "$work/introduction"
+if jq --exit-status .cluster "$work/introduction" >/dev/null || systemctl cat consul.service &>/dev/null; then
+  configure_consul "$work/introduction"
+else
+  say "there is no unit consul.service, so only Nomad starts"
+  agents=(nomad)
+fi
 configure_nomad "$work/introduction"
 if jq --exit-status .cluster "$work/introduction" >/dev/null; then
   configure_for_cluster "$work/introduction"

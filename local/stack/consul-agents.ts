@@ -258,7 +258,7 @@ export function watchProcess(child: ChildProcess): Pick<AgentProcess, "log" | "e
   };
 }
 
-/** ACLs that deny by default; the token is what docs/tasks/join.md has an instance's agent use. */
+/** ACLs that deny by default; the token is set as by user-data.sh with CONSUL_TOKEN_AS_DEFAULT. */
 export function agentAcl(token?: string) {
   const tokens = { agent: token, default: token };
   return { enabled: true, default_policy: "deny", ...(token && { tokens }) };

@@ -508,6 +508,14 @@ function atSite(liveRestore = true) {
   };
 }
 
+it("udev leaves the MAC addresses of veth and bridge devices alone, on a client in AWS", () => {
+  const [client, outside] = [newMachine(["consul.json", "nomad.json"]), atSite()];
+  for (const machine of [client, outside]) expect(machine.install()).toMatchObject({ status: 0 });
+  const link = "etc/systemd/network/90-drover.link";
+  expect(client.read(link)).toMatch(/Driver=veth bridge\s+\[Link]\nMACAddressPolicy=none/);
+  expect(outside.has(link)).toBe(false);
+});
+
 it("a machine outside AWS keeps its packages, its owner's resolvers and Docker's other settings", () => {
   const machine = atSite();
   machine.play("unbound");

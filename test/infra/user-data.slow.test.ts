@@ -1,3 +1,4 @@
+import { rmSync } from "node:fs";
 import { describe, expect, it } from "vitest";
 import { userDataContract } from "./user-data/contract.ts";
 import { INSTANCE, Machine, missingTool, startSameVault } from "./user-data/machine.ts";
@@ -78,3 +79,28 @@ it.skipIf(missing).each([
     expect(machine.told.includes("restart nomad")).toBe(token !== undefined);
   },
 );
+
+describe.skipIf(missing)("a team's image", () => {
+  it.each([
+    ["", 0, { agent: "node" }],
+    ["true", 0, { agent: "node", default: "node" }],
+    ["yes", 1, undefined],
+  ])(
+    "keeps its default token unless CONSUL_TOKEN_AS_DEFAULT is true: %j",
+    async (CONSUL_TOKEN_AS_DEFAULT, status, tokens) => {
+      const machine = new Machine({ nodeName: INSTANCE, consulToken: "node" });
+      expect(await machine.boot({ environment: { CONSUL_TOKEN_AS_DEFAULT } })).toMatchObject({
+        status,
+      });
+      expect(machine.json("consul/90-drover.json")?.acl.tokens).toEqual(tokens);
+    },
+  );
+
+  it("without Consul starts Nomad", async () => {
+    const machine = new Machine({ nodeName: INSTANCE });
+    rmSync(machine.file("consul"), { recursive: true });
+    machine.write("lacks-consul.service", "");
+    expect(await machine.boot()).toMatchObject({ status: 0 });
+    expect(machine.told).toEqual(["try-restart nomad", "enable --now nomad"]);
+  });
+});

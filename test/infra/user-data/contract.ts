@@ -47,7 +47,7 @@ export function userDataContract(
       expect(machine.json("consul/90-drover.json")).toEqual({
         node_name: INSTANCE,
         node_meta: { instance_id: INSTANCE },
-        acl: { tokens: { agent: "token-of-consul", default: "token-of-consul" } },
+        acl: { tokens: { agent: "token-of-consul" } },
       });
       expect(machine.json("nomad/90-drover.json")).toEqual({
         name: INSTANCE,
@@ -118,7 +118,7 @@ function userDataAgain(world: () => UserDataWorld): void {
       expect(token()).not.toBe(first);
       expect(machine.report).toEqual({ vaultTokenAccessor: body.data.accessor });
       expect(machine.json("consul/90-drover.json")).toMatchObject({
-        acl: { tokens: { agent: "another", default: "another" } },
+        acl: { tokens: { agent: "another" } },
       });
       expect(told()).toEqual(["try-restart consul", START]);
       machine.stop();

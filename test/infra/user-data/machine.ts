@@ -39,6 +39,8 @@ const STATE = "autoscaling/target-lifecycle-state";
 type Fails = "get-parameter" | "put-parameter" | "systemctl";
 
 interface BootOptions {
+  /** More settings of the script. */
+  readonly environment?: object;
   readonly vaultAddress?: string;
   /** What it is told outside EC2. @default the instance's id */
   readonly nodeId?: string;
@@ -77,7 +79,11 @@ export class Machine {
           while [ "$1" != --value ]; do shift; done; echo "$2" >${this.file("report")} ;;
       esac`,
     );
-    this.#command("systemctl", failing("systemctl"));
+    this.#command(
+      "systemctl",
+      `if [ "$1" = cat ]; then [ ! -e ${this.file("lacks-")}"$2" ]; exit; fi
+      ${failing("systemctl")}`,
+    );
     this.#command("journalctl", `cat ${this.file("journal")}`);
     this.#command("jq", cachedJq());
   }
@@ -152,7 +158,7 @@ export class Machine {
 
   /** What systemctl was told to do. */
   get told(): string[] {
-    return [...this.commands.matchAll(/^systemctl (.*)$/gm)].map(([, what = ""]) => what);
+    return [...this.commands.matchAll(/^systemctl (?!cat )(.*)$/gm)].map(([, what = ""]) => what);
   }
 
   get hasStarted(): boolean {
@@ -182,6 +188,7 @@ export class Machine {
         RETURN_SECONDS: String(returnSeconds),
         RUN_FOLDER: this.file("run"),
         STATE_FOLDER: this.file("state"),
+        ...options.environment,
       },
     });
     const [output, errors, status] = await Promise.all([
