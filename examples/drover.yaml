@@ -99,7 +99,7 @@ rotate:
   of:
     - name: nomad-vault-token
       kind: vault-token
-      role: nomad-servers
+      role: nomad-server
       policies: [nomad-server]
       testPath: secret/data/nomad
       consumerRenews: true

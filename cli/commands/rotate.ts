@@ -5,7 +5,12 @@ import {
   rotationRequestRefusal,
 } from "../../core/contracts/stored/rotation-item.ts";
 import { UserError } from "../../views/errors.ts";
-import { type Journal, REFUSED_STEP, rotationJournal } from "../../views/sources/journals.ts";
+import {
+  dryRunFailure,
+  type Journal,
+  REFUSED_STEP,
+  rotationJournal,
+} from "../../views/sources/journals.ts";
 import { readRotations, type TableConnection } from "../../views/sources/table.ts";
 import { busEntry, putOnBus } from "../bus.ts";
 import {
@@ -40,6 +45,7 @@ export function rotateCommand(): Command {
       "after",
       `
 The old credential stays valid until consumers use the new one and the grace period has passed.
+With --follow, the exit code is 1 if the rotation fails, or if a dry run finds that it would.
 
 Examples:
   drover rotate nomad-vault-token --dry-run --follow
@@ -64,16 +70,16 @@ async function rotate(name: string, options: Options): Promise<void> {
   const eventId = await putOnBus(busEntry({ ...event, detail: { name: rotation, dryRun } }, bus));
   if (json) print(JSON.stringify({ bus, eventId, rotation, dryRun }));
   else print(`requested ${dryRun ? "a dry run" : "a rotation"} of ${rotation}`);
-  if (options.follow) await followRotation(connection, rotation, journal, json);
+  if (options.follow) await followRotation(connection, rotation, journal, options);
   else if (!json) print(`drover history ${rotation} --follow shows what happens`);
 }
 
-/** @throws {UserError} if the request is refused, the rotation is rolled back, or rotate-tokens makes no progress. */
+/** @throws {UserError} if the request is refused, the rotation is rolled back or would fail, or rotate-tokens makes no progress. */
 async function followRotation(
   { table, documents }: TableConnection,
   name: string,
   journal: Journal,
-  json = false,
+  { json = false, dryRun }: Options,
 ): Promise<void> {
   let failure: string | undefined;
   const watchdog = startWatchdog("rotate-tokens", `rotation ${name}`);
@@ -82,8 +88,9 @@ async function followRotation(
     // Leave out the connection's `warn`, which would repeat its warning in each poll.
     if (lines.length === 0) watchdog(await findRotation(name, { table, documents }));
     const last = lines.at(-1);
+    if (dryRun) failure = dryRunFailure(lines);
     // "taken-back" is the stored outcome of a rotation that was rolled back.
-    if (last?.step === REFUSED_STEP || last?.outcome === "taken-back") failure = last.text;
+    else if (last?.step === REFUSED_STEP || last?.outcome === "taken-back") failure = last.text;
     return lines;
   };
   await follow([{ ...journal, read }], { follow: true, json });

@@ -11,7 +11,7 @@ import type { RunId } from "../../core/contracts/ids.ts";
 import { UserError } from "../../views/errors.ts";
 import { instanceIdOf } from "../../views/node-names.ts";
 import { describeNotPickedUp, PICK_UP_SECONDS, readPlan } from "../../views/runs.ts";
-import { rotationJournal, runJournal } from "../../views/sources/journals.ts";
+import { dryRunFailure, rotationJournal, runJournal } from "../../views/sources/journals.ts";
 import { polled, type Source } from "../../views/sources/source.ts";
 import { readRun } from "../../views/sources/table.ts";
 import type { Cluster } from "../../views/sources/watch.ts";
@@ -104,6 +104,8 @@ export class Actions {
       const { outcome, why = "" } = run?.finished ?? {};
       if (outcome && outcome !== "done")
         return { id, lines, state: "failed", why: `${outcome}: ${why}` };
+      const failure = dryRunFailure(ofRotation);
+      if (failure) return { id, lines, state: "failed", why: failure };
       const isRehearsed = rotation?.isOver(ofRotation) ?? true;
       const plan = run && (await readPlan(table, run));
       if (plan) {

@@ -1,43 +1,73 @@
 import { isPublished, type Rotation } from "../../core/contracts/config/rotation.ts";
+import { CODES } from "../../core/contracts/stored/table.ts";
 import { formatTime } from "../../core/contracts/util/time.ts";
-import { type ClusterManagedKey, type Kind, newRecord, type RotationPorts } from "./ports.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
+import {
+  type ClusterManagedKey,
+  type Kind,
+  newRecord,
+  PlainText,
+  type Review,
+  type RotationPorts,
+  type Value,
+} from "./ports.ts";
 import { emptySecretMessage, readCurrentSecret } from "./secret.ts";
 import { Rotating } from "./step.ts";
 
-/** Checks everything that a rotation needs, changes nothing, and logs in the journal what the rotation would do. */
+/** Of the function's 30 s, this leaves enough to write the journal. */
+const CHECK_SECONDS = 20;
+
+/** Changes nothing, and logs in the journal what a rotation would do, or why it would fail. */
 export async function dryRun(rotation: Rotation, ports: RotationPorts): Promise<void> {
   const { name, kind } = rotation;
   const record = (await ports.rotations.get(name)) ?? newRecord(name, kind);
   const pass = new Rotating(rotation, record, ports, "observe");
   pass.begin("rehearse");
-  await describeSteps(pass);
+  const why = await ports.within(describeSteps(pass), CHECK_SECONDS).catch((error: unknown) => {
+    if (error instanceof PortError) return error.message;
+    throw error;
+  });
   const { attempt } = record;
   if (attempt)
     pass.saw(`attempt ${attempt.id} is under way: no other attempt can start until it ends`);
-  await ports.journal.write(pass.journal);
+  const lines = pass.journal;
+  if (why) {
+    pass.saw(`the rotation would fail: ${why}`, CODES.dryRunBlocked, { why });
+    // A batch is not atomic, and readers take any of its lines for the end. So the verdict is stored first.
+    await ports.journal.write(pass.journal.slice(-1));
+  }
+  await ports.journal.write(lines);
 }
 
-async function describeSteps(pass: Rotating): Promise<void> {
+/** @returns why the rotation would fail. */
+async function describeSteps(pass: Rotating): Promise<string | undefined> {
   const { ports, rotation } = pass;
   if (!isPublished(rotation)) {
     const { id, createdAt } = await (ports.kindOf(rotation) as ClusterManagedKey).newest();
     pass.saw(`key ${id} is in use since ${formatTime(createdAt)}`);
-    return pass.would("requested a new key");
+    pass.would("requested a new key");
+    return undefined;
   }
   const { secret, graceSeconds } = rotation;
   const kind = ports.kindOf(rotation) as Kind;
   const { version, value } = await readCurrentSecret(secret, ports.secrets);
-  if (!value && !kind.canCreateFirstCredential) return pass.saw(emptySecretMessage(secret));
+  if (!value && !kind.canCreateFirstCredential) return emptySecretMessage(secret);
   const status = value && (await kind.identify(value));
   if (!value) pass.saw(`secret ${secret} holds nothing yet`);
   else if (!status) pass.saw(`the credential in secret ${secret} is not valid`);
   else pass.saw(`version ${version} of secret ${secret} is ${status.accessor}, which is valid`);
-  if (value) {
-    const result = await kind.test(value);
-    pass.saw(result.works ? "the credential works" : `the credential does not work: ${result.why}`);
+  const { refusal, notes } = await preview(kind, status && value);
+  for (const note of notes) pass.saw(note);
+  if (refusal) return refusal;
+  if (value instanceof PlainText) {
+    const form = kind.plainTokens ? "stays so" : "becomes JSON: its readers have to accept that";
+    pass.saw(`secret ${secret} is plain text, and ${form}`);
   }
   pass.would(`created a new credential, tested it and made it current in secret ${secret}`);
-  for (const mirror of ports.mirrorsOf(rotation)) pass.would(`written it to ${mirror.name}`);
+  for (const mirror of ports.mirrorsOf(rotation)) {
+    await mirror.check();
+    pass.would(`written it to ${mirror.name}`);
+  }
   for (const consumers of ports.consumersOf(rotation)) {
     const names = (await consumers.members()).join(", ") || "no machine (none is in service)";
     pass.would(`had ${consumers.what} on ${names}`);
@@ -48,4 +78,14 @@ async function describeSteps(pass: Rotating): Promise<void> {
     pass.would(`made it the default issuer once Drover itself trusts it${rotated}`);
   }
   if (status) pass.would(`revoked ${status.accessor} ${graceSeconds} s after that`);
+  return undefined;
+}
+
+async function preview(kind: Kind, old: Value | undefined): Promise<Review> {
+  if (kind.preview) return kind.preview(old);
+  if (!old) return { notes: [] };
+  const result = await kind.test(old);
+  return {
+    notes: [result.works ? "the credential works" : `the credential does not work: ${result.why}`],
+  };
 }

@@ -1,8 +1,21 @@
 import { METRICS } from "../../core/contracts/names.ts";
 import { type Again, again, next } from "../../core/engine/engine.ts";
 import { PortError } from "../../core/engine/ports/index.ts";
-import { credentialOf, type Kind, type Minted, type TestResult, type Value } from "./ports.ts";
-import { emptySecretMessage, type Held, readCurrentSecret, userFields } from "./secret.ts";
+import {
+  credentialOf,
+  type Kind,
+  type Minted,
+  PlainText,
+  type TestResult,
+  type Value,
+} from "./ports.ts";
+import {
+  emptySecretMessage,
+  type Held,
+  readCurrentSecret,
+  userFields,
+  validCredential,
+} from "./secret.ts";
 import type { Publishing, RotationStep } from "./step.ts";
 
 /**
@@ -121,8 +134,13 @@ async function mintAndStore(
   const { value: currentValue = {} } = await readCurrentSecret(rotation.secret, ports.secrets);
   const generated = stored ?? (await kind.generateValue?.(attempt.id));
   const others = userFields(rotation, currentValue);
+  const staysPlain = kind.plainTokens && currentValue instanceof PlainText;
   const store = (value: Value) =>
-    ports.secrets.putPending(rotation.secret, attempt.id, { ...others, ...value });
+    ports.secrets.putPending(
+      rotation.secret,
+      attempt.id,
+      staysPlain && value.token ? new PlainText(value.token) : { ...others, ...value },
+    );
   const issuer = kind.issuing && { formerIssuer: (await kind.issuing.current()) ?? "" };
   await pass.saveAttempt({ mints: attempt.mints + 1, ...issuer });
   if (generated && !stored) await store(generated);
@@ -184,11 +202,27 @@ export const testNew: RotationStep = {
     }
     const wait = await cleanUpTests(pass, kind);
     if (wait) return wait;
+    const refusal = await reviewReplacement(pass, kind);
+    // The new credential has passed, so the backoff won't delay the replacement of an old one that becomes invalid.
+    if (refusal) return pass.rollBack(refusal, { testedAt: pass.now });
     await pass.saveAttempt({ testedAt: pass.now });
     pass.saw("the new credential works");
     return next;
   },
 };
+
+/** Notes what consumers lose with the old credential. @returns why it must not be replaced. */
+async function reviewReplacement(pass: Publishing, kind: Kind): Promise<string | undefined> {
+  const { before, minted } = pass.attempt;
+  if (!kind.review || !before?.accessor || !minted) return undefined;
+  const { refusal, notes } = await kind.review(before.accessor, minted.accessor);
+  for (const note of notes) pass.saw(note);
+  if (!refusal || (await validCredential(pass, kind, before.version))) return refusal;
+  // The secret holds an invalid value, which is always replaced. `before` names the credential that it held earlier.
+  await pass.saveAttempt({ before: { ...before, accessor: "" } });
+  pass.saw(`${before.accessor} is no longer in the secret, and is not revoked`);
+  return undefined;
+}
 
 export async function pendingValue({ attempt, rotation, ports }: Publishing): Promise<Value> {
   const value = await ports.secrets.value(rotation.secret, attempt.id);

@@ -71,7 +71,17 @@ export interface Mirror {
   /** Names the mirror in the journal. */
   readonly name: string;
   /** Writes the value, unless the mirror already holds it. */
-  put(value: Value): Promise<void>;
+  put(value: Value, form?: TextForm): Promise<void>;
+  /** Reads the mirror, as `put` does before it writes. */
+  check(): Promise<unknown>;
+}
+
+/** When a mirror that holds a text does not get the value as JSON. */
+export interface TextForm {
+  /** Whether a mirror that holds this plain text gets the plain token. */
+  readonly staysPlain?: (text: string) => boolean;
+  /** In a rollback: whether a former text of the mirror has the restored credential, and so comes back unchanged. */
+  readonly isRestored?: (former: Value) => boolean;
 }
 
 /** Machines to which a new value has to be delivered. Methods throw a `PortError`. */
@@ -126,6 +136,16 @@ export interface RotationPorts {
 /** The fields of the JSON object in a version of a secret. */
 export type Value = Readonly<Record<string, string>>;
 
+/** A value that is stored as plain text instead of JSON. */
+export class PlainText {
+  readonly [field: string]: string;
+  readonly token: string;
+
+  constructor(token: string) {
+    this.token = token;
+  }
+}
+
 /** The accessor and lifetime of a valid credential, according to its server. */
 export interface CredentialStatus {
   readonly accessor: string;
@@ -155,6 +175,13 @@ export interface Minted extends CredentialStatus {
 
 /** The result of testing a credential with a real call. */
 export type TestResult = { readonly works: true } | { readonly works: false; readonly why: string };
+
+/** What replacing a credential means for its consumers. */
+export interface Review {
+  /** Why the credential is not replaced. */
+  readonly refusal?: string | undefined;
+  readonly notes: readonly string[];
+}
 
 /**
  * A kind of credential that is published in a secret. Methods throw a `PortError` when their server can't be
@@ -188,6 +215,12 @@ export interface Kind {
   lookUp(accessor: string): Promise<CredentialStatus | undefined>;
   /** Makes a real call with a value. */
   test(value: Value): Promise<TestResult>;
+  /** Compares the old credential with the new one, by their accessors, before that is published. @default nothing is lost */
+  readonly review?: (old: string, minted: string) => Promise<Review>;
+  /** Predicts `test` and `review` for a dry run. @param old a valid value, if there is one. @default `test` runs on that value */
+  readonly preview?: (old: Value | undefined) => Promise<Review>;
+  /** Recognises this kind's tokens. Only kinds that have it keep plain text plain. @default new values are JSON */
+  readonly plainTokens?: RegExp;
   /**
    * Removes what crashed tests of an attempt have leaked, such as logins. Consumers must not have the value yet, since their
    * logins would be removed as well. @default tests leave nothing

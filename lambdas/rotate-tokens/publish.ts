@@ -1,8 +1,17 @@
+import { isDeepStrictEqual } from "node:util";
 import { again, finish, next } from "../../core/engine/engine.ts";
 import { PortError } from "../../core/engine/ports/index.ts";
 import { listConsumers, restartDelivery } from "./delivery.ts";
-import { type Attempt, type Credential, isRefusal, type Kind, type Value } from "./ports.ts";
-import { makeCurrent, readVersion, validCredential } from "./secret.ts";
+import {
+  type Attempt,
+  type Credential,
+  isRefusal,
+  type Kind,
+  PlainText,
+  type TextForm,
+  type Value,
+} from "./ports.ts";
+import { hasCredential, makeCurrent, readVersion, validCredential } from "./secret.ts";
 import type { Publishing, RotationResult, RotationStep } from "./step.ts";
 
 /*
@@ -127,7 +136,11 @@ async function publish(
   }
   const waitReason = await kind.use?.(value);
   if (waitReason) return waitReason;
-  await writeMirrors(pass, await makeCurrent(pass, target.version, value));
+  const current = await makeCurrent(pass, target.version, value);
+  // Mirrors that have fields get the accessor, which a plain secret can't hold.
+  const lacksAccessor = kind.plainTokens && current instanceof PlainText;
+  const fields = { ...current, ...(lacksAccessor && { accessor: target.accessor }) };
+  await writeMirrors(pass, fields, await textFormOf(pass, kind, current));
   const isChange = !isSame(target, pass.record.current);
   const { attempt, failing } = isChange
     ? await restartDelivery(pass)
@@ -146,12 +159,28 @@ async function publish(
   return undefined;
 }
 
-async function writeMirrors(pass: Publishing, value: Value): Promise<void> {
+async function textFormOf(
+  { rotation, attempt: { before }, ports }: Publishing,
+  { plainTokens }: Kind,
+  value: Value,
+): Promise<TextForm> {
+  if (!rotation.parameter) return {};
+  const old = before && (await ports.secrets.value(rotation.secret, before.version));
+  return {
+    // A parameter can't be empty, so any other text is a placeholder.
+    ...(plainTokens && { staysPlain: (text) => text === old?.token || plainTokens.test(text) }),
+    ...(isDeepStrictEqual(value, old) && {
+      isRestored: (former) => hasCredential(rotation, former, value),
+    }),
+  };
+}
+
+async function writeMirrors(pass: Publishing, value: Value, form: TextForm): Promise<void> {
   for (const mirror of pass.ports.mirrorsOf(pass.rotation)) {
     const { mirrored = [], takenBack } = pass.attempt;
     const wasWritten = mirrored.includes(mirror.name);
     try {
-      await mirror.put(value);
+      await mirror.put(value, form);
     } catch (error) {
       // A rollback may skip a mirror that has refused every write, since it does not hold the new credential.
       if (takenBack && !wasWritten && isRefusal(error)) continue;

@@ -76,6 +76,12 @@ export function userFields({ kind }: PublishedRotation, value: Value = {}): Valu
   return without(value, CREDENTIAL_FIELDS[kind]);
 }
 
+/** Whether a copy has the credential of a value, under whichever field names. */
+export function hasCredential(rotation: PublishedRotation, copy: Value, value: Value): boolean {
+  const credential = without(value, ["accessor", ...Object.keys(userFields(rotation, value))]);
+  return Object.values(credential).every((part) => Object.values(copy).includes(part));
+}
+
 function without(value: Value, fields: readonly string[]): Value {
   return Object.fromEntries(Object.entries(value).filter(([field]) => !fields.includes(field)));
 }

@@ -90,10 +90,10 @@ export class Rotating<Of extends Rotation = Rotation> extends CheckpointedPass<R
   }
 
   /** Decides that the attempt has failed. The step `restore` then chooses another target. */
-  async rollBack(why: string): Promise<Again> {
+  async rollBack(why: string, progress: Partial<Attempt> = {}): Promise<Again> {
     this.saw(`rolls back: ${why}`);
     this.ports.metrics.count(METRICS.rotationTakenBack);
-    await this.saveAttempt({ takenBack: { at: this.now, why } });
+    await this.saveAttempt({ ...progress, takenBack: { at: this.now, why } });
     return again(0, why);
   }
 

@@ -2,7 +2,11 @@ import type { Mode } from "../../core/cluster/ports/index.ts";
 import { isPublished, type Rotation } from "../../core/contracts/config/rotation.ts";
 import type { RotationMessage } from "../../core/contracts/events/messages.ts";
 import { METRICS } from "../../core/contracts/names.ts";
-import type { RotationLine, WatchedItem } from "../../core/contracts/stored/rotation-item.ts";
+import type {
+  RotationLine,
+  WatchedItem,
+  WatchItem,
+} from "../../core/contracts/stored/rotation-item.ts";
 import { formatTime } from "../../core/contracts/util/time.ts";
 import { PortError } from "../../core/engine/ports/index.ts";
 import { isSearchDue } from "./orphans.ts";
@@ -28,6 +32,8 @@ const CONCURRENCY = 10;
 const ALL_ROTATIONS_SECONDS = 16;
 const ONE_ROTATION_SECONDS = 10;
 const OWN_CREDENTIALS_SECONDS = 7;
+/** The most failed checks that are stored for the doctor. Their item has to stay small. */
+const MAX_UNCHECKED = 50;
 
 /**
  * The scheduled check. For every rotation it resends lost messages, starts an attempt that is due, and warns of a credential
@@ -38,10 +44,14 @@ const OWN_CREDENTIALS_SECONDS = 7;
 export async function runScheduledCheck(rotator: Rotator): Promise<void> {
   const { metrics, clock } = rotator.ports;
   const begunAt = clock.now().getTime();
+  const { errors: ofRotations, lines } = await checkRotations(rotator);
+  const unchecked = lines
+    .slice(0, MAX_UNCHECKED)
+    .map(({ rotation, text }) => ({ name: rotation, why: text }));
   const errors = [
-    ...(await checkRotations(rotator)),
+    ...ofRotations,
     ...(await reportStranded(rotator)),
-    ...(await checkOwnCredentials(rotator.watched ?? [], rotator.ports)),
+    ...(await checkOwnCredentials(rotator.watched ?? [], unchecked, rotator.ports)),
   ];
   // Count once, however many reads failed: the alarm counts failed checks.
   if (errors.some((error) => error instanceof PortError)) {
@@ -55,8 +65,10 @@ export async function runScheduledCheck(rotator: Rotator): Promise<void> {
 /** The rotation with which the next check begins, while this Lambda instance stays warm. */
 const NEXT_START_INDEX = new WeakMap<Rotator, number>();
 
-/** Rotations for which no time is left come first in the next check. @returns the errors that occurred. */
-async function checkRotations(rotator: Rotator): Promise<readonly unknown[]> {
+/** Rotations for which no time is left come first in the next check. @returns the errors that occurred, and their journal lines. */
+async function checkRotations(
+  rotator: Rotator,
+): Promise<{ readonly errors: readonly unknown[]; readonly lines: readonly RotationLine[] }> {
   const { rotations, ports } = rotator;
   const { clock, journal, within } = ports;
   const begunAt = clock.now().getTime();
@@ -91,7 +103,7 @@ async function checkRotations(rotator: Rotator): Promise<readonly unknown[]> {
   await Promise.all(Array.from({ length: CONCURRENCY }, checkQueuedRotations));
   NEXT_START_INDEX.set(rotator, first + checked);
   await journal.write(lines).catch((error: unknown) => errors.push(error));
-  return errors;
+  return { errors, lines };
 }
 
 /** A tick that is this late counts as lost. */
@@ -303,9 +315,10 @@ function describe(rotation: Rotation, current: Current, now: number): string {
   return `the credential expires at ${current.expiresAt && formatTime(current.expiresAt)}`;
 }
 
-/** Checks the expiry of Drover's own credentials, and stores the result. @returns the errors that occurred. */
+/** Checks the expiry of Drover's own credentials, and stores the result with `unchecked`. @returns the errors that occurred. */
 async function checkOwnCredentials(
   watched: readonly Watched[],
+  unchecked: WatchItem["unchecked"],
   { within, watch, news, metrics, clock }: RotationPorts,
 ): Promise<readonly unknown[]> {
   const errors: unknown[] = [];
@@ -337,7 +350,7 @@ async function checkOwnCredentials(
       }),
     ),
   );
-  const seen = { lookedAt: clock.now(), credentials };
+  const seen = { lookedAt: clock.now(), credentials, ...(unchecked?.length && { unchecked }) };
   await watch.put(seen).catch((error: unknown) => errors.push(error));
   return errors;
 }

@@ -200,6 +200,7 @@ export async function openVaultAt(
   const tls = await tlsOptions(vault, wiring);
   return createVaultSession({
     section,
+    loginSection: login === wiring.config.rotate?.vault?.login ? "rotate.vault" : section,
     address,
     ...(namespace && { namespace }),
     ...(tls && { tls }),

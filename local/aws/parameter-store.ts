@@ -88,6 +88,15 @@ export class ParameterStore {
     throw new AwsError("ParameterNotFound", `Parameter ${name} not found.`);
   }
 
+  /** @param selector a name, or `name:version`. @throws {AwsError} ParameterNotFound or ParameterVersionNotFound. */
+  select(selector: string): Parameter {
+    const [, name, version] = /^(.+):(\d+)$/.exec(selector) ?? [];
+    if (!name) return this.get(selector);
+    const found = this.history(name).find((each) => each.version === Number(version));
+    if (found) return found;
+    throw new AwsError("ParameterVersionNotFound", `Version ${version} of ${name} not found.`);
+  }
+
   /** The versions of a parameter, the oldest first. @throws {AwsError} ParameterNotFound. */
   history(name: string): readonly Parameter[] {
     return this.#histories.get(this.get(name).name) ?? [];
@@ -231,7 +240,7 @@ export function parameterOperations(
       return { Version: version, Tier: tier };
     }),
     operation(GetParameterCommand, ({ Name, WithDecryption }) => ({
-      Parameter: read(parameters.get(Name), WithDecryption),
+      Parameter: read(parameters.select(Name), WithDecryption),
     })),
     operation(GetParameterHistoryCommand, ({ Name, MaxResults = 10, NextToken }) => {
       checkBounds("maxResults", MaxResults, [1, 50]);

@@ -156,6 +156,7 @@ const ROUTES: readonly Route[] = [
   on("sys/wrapping/lookup", { read: tokens.lookUpWrapping, update: tokens.lookUpWrapping }, OPEN),
   on("sys/wrapping/wrap", { update: tokens.wrap }),
   on("sys/wrapping/unwrap", { update: tokens.unwrap }, OPEN),
+  on("sys/capabilities-self", { update: tokens.ownCapabilities }),
   on("sys/key-status", { read: keyStatus }),
   on("sys/rotate", { update: rotateBarrier }, SUDO),
   on("secret/data/*", { read: readSecret }),

@@ -2,6 +2,7 @@ import * as z from "zod";
 import { Refusal } from "../face.ts";
 import { authorise, type Call, grantJson, oneError, type Reply, textOf } from "./call.ts";
 import {
+  allows,
   LONGEST_SECONDS,
   type ModelToken,
   NEW_TOKEN_ROLE,
@@ -13,6 +14,21 @@ import {
 
 export function lookUpSelf({ token }: Call): Reply {
   return { data: token && { ...tokenJson(token), id: token.id } };
+}
+
+/** The caller's capabilities on each path, of those that Drover uses. */
+export function ownCapabilities({ model, token, body }: Call): Reply {
+  const policies = model.policies(token?.policies ?? []);
+  const entries = z
+    .array(z.string())
+    .parse(body.paths)
+    .map((path) => {
+      const allowed = (["read", "update"] as const).filter((each) =>
+        allows(policies, path, each, 0),
+      );
+      return [path, allowed.length > 0 ? allowed : ["deny"]];
+    });
+  return { data: Object.fromEntries(entries) };
 }
 
 /** That of the caller, when the body has none. */
@@ -125,6 +141,8 @@ export function readTokenRole({ model, params: [name = ""] }: Call): Reply {
     data: {
       allowed_policies: role.allowedPolicies,
       orphan: role.isOrphan,
+      renewable: role.isRenewable,
+      token_num_uses: role.numUses,
       token_bound_cidrs: role.boundCidrs,
       token_explicit_max_ttl: role.explicitMaxSeconds,
       token_period: role.periodSeconds,

@@ -184,6 +184,15 @@ describe("the console's server", () => {
     expect(lines).toContainEqual(expect.objectContaining({ kind: "would", step: "rehearse" }));
   });
 
+  it("shows why a rotation would fail", async () => {
+    const { dryRun } = await signIn();
+    const { faults } = stack.cluster.vault;
+    faults.set("denied");
+    const request = { runbook: "Rotate", fields: { name: "barrier", why: "a test" } };
+    const result = await dryRun(request).finally(() => faults.clear());
+    expect(result).toMatchObject({ state: "failed", why: expect.stringContaining("would fail") });
+  });
+
   it("lists the allocations of a healthy node", async () => {
     stack.cluster.nomad.registerJob({ id: "agent\u202e", type: "system" });
     const { follow } = await signIn();

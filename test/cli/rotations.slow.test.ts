@@ -137,6 +137,13 @@ describe("rotations in the table", () => {
       expect(await following).toContain("? would have made a new one");
     });
 
+    it("fails with a dry run that finds why the rotation would", async () => {
+      const following = run("rotate", BUSY, "--dry-run", "--follow");
+      await expect.poll(() => onBus).toHaveLength(1);
+      await write(BUSY, "rehearse", "saw", "it would fail", "verdict-blocked");
+      expect(await following).toContain("drover: it would fail");
+    });
+
     it.each([
       [
         "nobody-knows",

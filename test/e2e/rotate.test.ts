@@ -268,7 +268,7 @@ describe("a Vault token that Secrets Manager has rotated", () => {
   beforeAll(async () => {
     world = await startWorld({ instances: [], relaysEvents: false });
     former = Minted.parse(await operate("POST", CREATE_PATH, {})).auth;
-    await putSecret(ROTATED_SECRET, former.client_token);
+    await putSecret(ROTATED_SECRET, JSON.stringify({ token: former.client_token }));
     consumer = startTokenConsumer(ROTATED_SECRET);
   });
 
@@ -279,7 +279,7 @@ describe("a Vault token that Secrets Manager has rotated", () => {
 
   it("has Secrets Manager's four steps, each twice, make another token current that works", async () => {
     for (const Step of STEPS) {
-      expect(await secretText(ROTATED_SECRET), Step).toBe(former.client_token);
+      expect(tokenIn(await secretText(ROTATED_SECRET)), Step).toBe(former.client_token);
       // A step that comes twice is done once.
       for (const _time of ["once", "again"]) expect(await invoke(Step)).toBe("null");
     }

@@ -78,7 +78,8 @@ describe("machines that are told to", () => {
       documentName: "Drover-ReloadAgents-test",
       parameters: { Units: ["nomad"], Action: ["reload"] },
     });
-    const { value } = aws.secrets.get(SECRET);
+    const { accessor } = (await world.record()).current;
+    const value = JSON.stringify({ token: world.current(), accessor });
     expect(aws.parameters.get(PARAMETER)).toMatchObject({ value, type: "SecureString" });
     expect(aws.secrets.get(SECRET, { stage: "AWSPREVIOUS" }).id).toBe(before.id);
   });
@@ -91,7 +92,10 @@ describe("machines that are told to", () => {
     await world.start();
     expect(await world.ended(3_600)).toBe("taken-back");
     expect(aws.secrets.get(SECRET).id).toBe(id);
-    expect(JSON.parse(aws.parameters.get(PARAMETER).value)).toEqual({ token: world.thing.first });
+    expect(JSON.parse(aws.parameters.get(PARAMETER).value)).toEqual({
+      accessor: (await world.record()).current.accessor,
+      token: world.thing.first,
+    });
     expect(orders.filter(({ isNew }) => isNew)).toHaveLength(1);
     expect((await world.record())?.last?.why).toMatch(
       /^i-00000000000000000 failed to load the credential \(failed\): nomad is failed; command /,

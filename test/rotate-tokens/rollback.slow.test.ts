@@ -119,7 +119,7 @@ describe("another field of the secret is edited", () => {
     const world = rotatingToken({ graceSeconds: 600 });
     await world.start();
     await untilWaiting(world, "grace");
-    const fields = JSON.parse(world.aws.secrets.get(SECRET).value);
+    const fields = { token: world.current() };
     world.aws.secrets.put(SECRET, JSON.stringify({ ...fields, address: "https://vault.example" }));
     expect(await world.ended(HOUR)).toBe("rotated");
     await world.clock.advance(30 * HOUR);

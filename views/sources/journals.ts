@@ -68,6 +68,11 @@ export function rotationJournal(
   };
 }
 
+/** The line in which a rotation's dry run says why the rotation would fail. */
+export function dryRunFailure(lines: readonly Pick<Line, "code" | "text">[]): string | undefined {
+  return lines.find(({ code }) => code === CODES.dryRunBlocked)?.text;
+}
+
 /** The journal of a cluster's first start and restores. */
 export function firstStartJournal(connection: TableConnection): Journal {
   const read = openJournal(connection, FIRST_START_ITEM.pk, FirstStartLine);

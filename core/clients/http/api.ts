@@ -209,7 +209,7 @@ export class ApiHttp {
     if (meaning === "answer") return answer;
     if (meaning === "absent") return undefined;
     const excerpt = quote(answer.body, secrets);
-    const fix = meaning === "denied" ? `. ${fixForDenied(call, Boolean(token))}` : "";
+    const fix = meaning === "denied" ? `. ${fixForDenied(call, Boolean(token), answer.body)}` : "";
     const text = `${title} answered ${answer.status}${excerpt && ` (${excerpt})`}${fix}`;
     throw new PortError(system, meaning, `${nameOf(call)}: ${text}`);
   }
@@ -290,7 +290,7 @@ export interface Api {
   /** Classifies a non-2xx response. */
   readonly meaningOf: (status: number, body: string, call: NamedCall) => Meaning;
   /** What an operator has to do after a 403. */
-  readonly fixForDenied: (call: NamedCall, hasToken: boolean) => string;
+  readonly fixForDenied: (call: NamedCall, hasToken: boolean, body: string) => string;
 }
 
 /** `absent`: the server does not know the object. `answer`: the response is treated like a 2xx. */

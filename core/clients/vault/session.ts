@@ -19,6 +19,8 @@ interface VaultSessionOptions extends Omit<ApiClientOptions, "token" | "refreshT
   readonly login: LoginMethod;
   /** The configuration section that describes this server, for errors. @default "vault" */
   readonly section?: string;
+  /** The section that has `login`. @default `section` */
+  readonly loginSection?: string;
   readonly clock: Clock;
 }
 
@@ -38,7 +40,7 @@ const LoginReading = z.object({
 /** Opens a session, which logs in at the first call. */
 export function createVaultSession(options: VaultSessionOptions): VaultSession {
   const { namespace, login, clock, section = "vault" } = options;
-  const api = vaultApi(section);
+  const api = vaultApi(section, options.loginSection);
   const requestDefaults = { ...(namespace && { headers: { "X-Vault-Namespace": namespace } }) };
   const anonymous = openApi(api, { ...options, token: async () => undefined }, requestDefaults);
   const { transport, close } = anonymous;
@@ -170,18 +172,22 @@ function leaseToken(clock: Clock, issue: () => Promise<Lease>): LeasedToken {
 /** The HTTP API of Vault and of OpenBao. */
 export const VAULT = vaultApi("vault");
 
-function vaultApi(section: string): Api {
+function vaultApi(section: string, loginSection = section): Api {
   return {
     system: "vault",
     title: "Vault",
     tokenHeader: "X-Vault-Token",
     addressSetting: `${section}.address`,
     meaningOf,
-    fixForDenied(call) {
-      if (call.path.endsWith("/login")) {
-        return `Vault refuses the login: check ${section}.login (mount, role and secret) and that role's restrictions (bound_*)`;
+    fixForDenied(call, _hasToken, body) {
+      // Vault passes on STS's answer, whose reason comes after the excerpt in the message.
+      if (/scoped to a valid region/i.test(body)) {
+        return `STS refuses the Region of the signature: set ${loginSection}.login.stsRegion to Vault's sts_region, or to us-east-1 if Vault has none`;
       }
-      return `The role that ${section}.login names needs a policy with ${ruleFor(call)}`;
+      if (call.path.endsWith("/login")) {
+        return `Vault refuses the login: check ${loginSection}.login (mount, role and secret) and that role's restrictions (bound_*)`;
+      }
+      return `The role that ${loginSection}.login names needs a policy with ${ruleFor(call)}`;
     },
   };
 }

@@ -94,7 +94,7 @@ const Published = CommonFields.extend({
     "When Secrets Manager may start it. Without this section, at any time.",
   ),
   parameter: ParameterPath.optional().describe(
-    "A SecureString parameter that gets the same text, such as `/nomad/vault-token`.",
+    "A SecureString parameter that gets [the value](../tasks/rotate.md#plain-text-or-json), too, such as `/nomad/vault-token`.",
   ),
   nomadVariable: NomadVariable.optional().describe(
     "A Nomad variable that gets the fields of the value as its items.",

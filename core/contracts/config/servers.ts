@@ -96,7 +96,9 @@ export const VaultLogin = z.discriminatedUnion(
       role: Text.describe("A role of Vault's AWS auth method."),
       mount: Text.default("aws").describe("Where that auth method is."),
       serverId: Text.optional().describe("Vault's `iam_server_id_header_value`, if it is set."),
-      stsRegion: Text.optional().describe("Vault's `sts_region`. Without it, the functions' own."),
+      stsRegion: Text.optional().describe(
+        "Vault's `sts_region`, or `us-east-1` if Vault has none. Without it, the functions' Region.",
+      ),
     }),
     z.strictObject({
       method: z.literal("jwt").describe("With a JWT from a secret."),

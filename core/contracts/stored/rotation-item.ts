@@ -213,5 +213,10 @@ export type WatchedItem = z.output<typeof WatchedItem>;
 export const WatchItem = z.object({
   lookedAt: Instant,
   credentials: z.array(WatchedItem).readonly(),
+  /** The rotations whose check has failed, for example at the login. */
+  unchecked: z
+    .array(z.object({ name: RotationName, why: z.string() }))
+    .readonly()
+    .optional(),
 });
 export type WatchItem = z.output<typeof WatchItem>;

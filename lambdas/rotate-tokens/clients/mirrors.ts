@@ -2,6 +2,7 @@ import { isDeepStrictEqual } from "node:util";
 import {
   DeleteParameterCommand,
   GetParameterCommand,
+  type Parameter,
   PutParameterCommand,
   type PutParameterCommandInput,
   paginateDescribeParameters,
@@ -15,8 +16,15 @@ import type { NomadVariable } from "../../../core/contracts/config/rotation.ts";
 import { InstanceId, type NodeId } from "../../../core/contracts/ids.ts";
 import { INSTANCE_TAG_KEY, instanceArn } from "../../../core/contracts/stored/introduction.ts";
 import { PortError } from "../../../core/engine/ports/index.ts";
-import type { Mirror, RotationPorts, Value } from "../ports.ts";
-import { writeValue } from "./secrets.ts";
+import {
+  isRefusal,
+  type Mirror,
+  PlainText,
+  type RotationPorts,
+  type TextForm,
+  type Value,
+} from "../ports.ts";
+import { parseValue } from "./secrets.ts";
 import type { AclSession } from "./sessions.ts";
 
 /** The copies of a secret that a rotation's settings name. */
@@ -31,13 +39,19 @@ export function createMirrorsOf(to: {
       throw new Error(`${name}: nomadVariable: needs Nomad, which is not configured`);
     const mirrors: Mirror[] = [];
     if (parameter) {
-      const put = (value: Value) => parameters.put(parameter, value);
-      mirrors.push({ name: `parameter ${parameter}`, put });
+      mirrors.push({
+        name: `parameter ${parameter}`,
+        put: (value, form) => parameters.put(parameter, value, form),
+        check: () => parameters.read(parameter),
+      });
     }
     if (nomadVariable && variables) {
       const { path, namespace } = nomadVariable;
-      const put = (value: Value) => variables.put(nomadVariable, value);
-      mirrors.push({ name: `Nomad's variable ${path} in namespace ${namespace}`, put });
+      mirrors.push({
+        name: `Nomad's variable ${path} in namespace ${namespace}`,
+        put: (value) => variables.put(nomadVariable, value),
+        check: () => variables.read(nomadVariable),
+      });
     }
     return mirrors;
   };
@@ -57,14 +71,14 @@ export function createMirrors(
   { newUnder }: { readonly newUnder?: string } = {},
 ) {
   /** @returns undefined when the parameter does not exist. */
-  async function read(Name: string): Promise<string | undefined> {
+  async function read(Name: string): Promise<Parameter | undefined> {
     const command = new GetParameterCommand({ Name, WithDecryption: true });
     const answer = await client.send(command).catch((cause: unknown) => {
       if (cause instanceof Error && cause.name === "ParameterNotFound") return undefined;
       throw withParameterName(Name, toPortError(SYSTEM, "ssm:GetParameter", cause));
     });
     const { Parameter } = answer ?? {};
-    if (!Parameter || Parameter.Type === "SecureString") return Parameter?.Value;
+    if (!Parameter || Parameter.Type === "SecureString") return Parameter;
     // AWS does not allow changing a parameter's type.
     const text = `parameter ${Name} is not a SecureString: delete it, so that Drover can recreate it`;
     throw new PortError(SYSTEM, "invalid", text);
@@ -90,12 +104,33 @@ export function createMirrors(
     throw new PortError(SYSTEM, "unavailable", text);
   }
 
+  async function textFor(
+    name: string,
+    before: Parameter,
+    value: Value,
+    { staysPlain, isRestored }: TextForm,
+  ): Promise<string> {
+    const { Value: text = "", Version = 1 } = before;
+    const held = parseValue(text) ?? {};
+    if (isRestored?.(held)) return text;
+    if (isRestored && Version > 1) {
+      // A former version that can't be read must not stop a rollback.
+      const former = await read(`${name}:${Version - 1}`).catch((error: unknown) => {
+        if (!isRefusal(error)) throw error;
+      });
+      if (former?.Value && isRestored(parseValue(former.Value) ?? {})) return former.Value;
+    }
+    const isPlain = held instanceof PlainText && staysPlain?.(held.token);
+    return (isPlain && value.token) || JSON.stringify(value);
+  }
+
   return {
+    read,
     /** Writes the value to a SecureString, unless the parameter already holds it. */
-    async put(parameter: string, value: Value): Promise<void> {
-      const text = writeValue(value);
+    async put(parameter: string, value: Value, form: TextForm = {}): Promise<void> {
       const before = await read(parameter);
-      if (before === text) return;
+      const text = await textFor(parameter, before ?? {}, value, form);
+      if (before?.Value === text) return;
       const settings =
         before === undefined ? newUnder && { KeyId: newUnder } : await settingsOf(parameter);
       const command = new PutParameterCommand({
@@ -179,11 +214,14 @@ export type VariableMirrors = ReturnType<typeof createVariableMirrors>;
  * `PortError` of system `nomad`.
  */
 export function createVariableMirrors({ http }: Pick<AclSession, "http">) {
+  const read = ({ path, namespace }: NomadVariable) =>
+    http.read({ method: "GET", path: VARIABLE_PATH + path, query: { namespace } }, Variable);
   return {
+    read,
     /** Replaces the variable's items with the value's fields, unless they are equal already. */
     async put({ path: variablePath, namespace }: NomadVariable, value: Value): Promise<void> {
       const path = VARIABLE_PATH + variablePath;
-      const found = await http.read({ method: "GET", path, query: { namespace } }, Variable);
+      const found = await read({ path: variablePath, namespace });
       if (isDeepStrictEqual(found?.value.Items, { ...value })) return;
       // A check-and-set index of 0 requires that the variable does not exist yet.
       const cas = `${found?.value.ModifyIndex ?? 0}`;

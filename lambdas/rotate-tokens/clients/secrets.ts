@@ -10,7 +10,7 @@ import { isNamed } from "../../../core/clients/aws/sdk.ts";
 import { secretError, stringOf } from "../../../core/clients/aws/secrets-manager.ts";
 import { findToken, tryParseJson } from "../../../core/clients/stored-token.ts";
 import { PortError } from "../../../core/engine/ports/index.ts";
-import type { SecretVersions, Value, Versions } from "../ports.ts";
+import { PlainText, type SecretVersions, type Value, type Versions } from "../ports.ts";
 
 const SYSTEM = "secrets-manager";
 const CURRENT = "AWSCURRENT";
@@ -110,21 +110,28 @@ function toSecretError(secret: string, action: string, cause: unknown): PortErro
 
 const Fields = z.record(z.string(), z.string());
 
-/** Parses the fields of a JSON object; plain text and the output of `acl token create` become the field `token`. Errors never quote the text. */
+/** Errors never quote the text. */
 function readValue(text: string, secret: string): Value {
-  const trimmed = text.trim();
-  if (trimmed === "") return {};
-  const token = findToken(trimmed);
-  if (!trimmed.startsWith("{")) return { token: token ?? trimmed };
-  const json = tryParseJson(trimmed);
-  if (token && !("token" in Object(json))) return { token };
-  const fields = Fields.safeParse(json);
-  if (fields.success) return fields.data;
+  const value = parseValue(text);
+  if (value) return value;
   const want = "plain text, or a JSON object with only string values";
   throw new PortError(SYSTEM, "invalid", `secret ${secret} must hold ${want}`);
 }
 
-/** How a value is stored: always as JSON. */
-export function writeValue(value: Value): string {
-  return JSON.stringify(value);
+/**
+ * Parses the fields of a JSON object; plain text and the output of `acl token create` become the field `token`.
+ * @returns undefined for any other text.
+ */
+export function parseValue(text: string): Value | undefined {
+  const trimmed = text.trim();
+  if (trimmed === "") return {};
+  const token = findToken(trimmed);
+  if (!trimmed.startsWith("{")) return new PlainText(token ?? trimmed);
+  const json = tryParseJson(trimmed);
+  if (token && !("token" in Object(json))) return { token };
+  return Fields.safeParse(json).data;
+}
+
+function writeValue(value: Value): string {
+  return value instanceof PlainText ? value.token : JSON.stringify(value);
 }

@@ -2,7 +2,7 @@ import * as z from "zod";
 import { type ApiHttp, Time } from "../../../core/clients/http/api.ts";
 import { filterAsync, listKeys, tokenCall } from "../../../core/clients/vault/index.ts";
 import type { VaultSession } from "../../../core/clients/vault/session.ts";
-import type { Rotation, RotationName } from "../../../core/contracts/config/rotation.ts";
+import type { RotationName } from "../../../core/contracts/config/rotation.ts";
 import type { AttemptId } from "../../../core/contracts/stored/rotation-item.ts";
 import { addSeconds } from "../../../core/contracts/util/time.ts";
 import { type Clock, PortError } from "../../../core/engine/ports/index.ts";
@@ -10,15 +10,25 @@ import { testCredential } from "../clients/sessions.ts";
 import {
   type CredentialStatus,
   credentialStatus,
-  describeShortLifetime,
+  isRefusal,
   type Kind,
+  type Review,
   type Value,
 } from "../ports.ts";
 import { tokenOf } from "./acl-token.ts";
+import {
+  compareTokens,
+  defectOf,
+  expectedToken,
+  type Role,
+  RoleReading,
+  type Token,
+  type TokenRotation,
+} from "./vault-token-rules.ts";
 
 export interface VaultTokenOptions {
   readonly session: VaultSession;
-  readonly rotation: Extract<Rotation, { kind: "vault-token" }>;
+  readonly rotation: TokenRotation;
   /** The deployment's name. */
   readonly deployment: string;
   readonly clock: Clock;
@@ -31,6 +41,13 @@ const MintReading = z.object({
     lease_duration: z.number(),
   }),
 });
+
+const CapabilitiesReading = z.object({ data: z.record(z.string(), z.array(z.string())) });
+
+const NO_ROLE = "the role does not exist: create it";
+
+/** Service and batch tokens of Vault and OpenBao. */
+const TOKEN_PATTERN = /^(hv)?[sb]\.\S+$/;
 
 const LOOKUP_SELF = { method: "GET", path: "/v1/auth/token/lookup-self" } as const;
 
@@ -55,19 +72,55 @@ export function vaultTokenKind(options: VaultTokenOptions): Kind {
     return answer ? undefined : `GET ${path}: not found: correct testPath`;
   }
 
-  async function identify(value: Value): Promise<CredentialStatus | undefined> {
+  async function lookUpValue(value: Value): Promise<LookedUp | undefined> {
     const token = tokenOf(value, "vault");
     const path = "/v1/auth/token/lookup";
     const body = { token };
     const call = { method: "POST", path, body, repeatable: true, secrets: [token] } as const;
-    const found = await http.read(call, TokenReading);
-    return found && tokenStatus(found.value.data);
+    return (await http.read(call, TokenReading))?.value.data;
+  }
+
+  async function identify(value: Value): Promise<CredentialStatus | undefined> {
+    const found = await lookUpValue(value);
+    return found && tokenStatus(found);
+  }
+
+  async function readRole(): Promise<Role | undefined> {
+    const path = `/v1/auth/token/roles/${role}`;
+    return (await http.read({ method: "GET", path }, RoleReading))?.value.data;
+  }
+
+  async function preview(value: Value | undefined): Promise<Review> {
+    const settings = await readRole();
+    const next = settings && expectedToken(settings, rotation, clock.now());
+    const defect = next ? defectOf(settings, next, rotation) : NO_ROLE;
+    if (!next || defect) return { refusal: `auth/token/roles/${role}: ${defect}`, notes: [] };
+    const denied = await describeMissingRights(http, role);
+    const old = value && (await lookUpValue(value));
+    if (denied || !old) return { refusal: denied, notes: [] };
+    const { refusal, notes } = compareTokens(withStatus(old), next, rotation);
+    // A test would consume one of the old token's uses.
+    if (refusal || old.num_uses !== 0) return { refusal, notes };
+    try {
+      return { refusal: await checkTestPath(tokenOf(value, "vault")), notes };
+    } catch (error) {
+      if (!isRefusal(error)) throw error;
+      return { notes: [...notes, `the old token can't read testPath: ${error.message}`] };
+    }
   }
 
   return {
     canCreateFirstCredential: true,
     isRenewed: true,
+    plainTokens: TOKEN_PATTERN,
     identify,
+    preview,
+
+    async review(oldAccessor, mintedAccessor) {
+      const old = await lookUpToken(http, oldAccessor);
+      const next = old && (await lookUpToken(http, mintedAccessor));
+      return next ? compareTokens(withStatus(old), withStatus(next), rotation) : { notes: [] };
+    },
 
     // Not repeatable: each call makes another token.
     async mint(attempt) {
@@ -100,12 +153,11 @@ export function vaultTokenKind(options: VaultTokenOptions): Kind {
 
     async test(value) {
       const token = tokenOf(value, "vault");
-      const path = `/v1/auth/token/roles/${role}`;
-      const settings = (await http.read({ method: "GET", path }, RoleReading))?.value.data;
+      const settings = await readRole();
       const result = await testCredential(async () => {
         const found = await session.as(token).read(LOOKUP_SELF, TokenReading);
         if (!found) return `GET ${LOOKUP_SELF.path}: Vault does not know the token`;
-        const defect = defectOf(settings, found.value.data, rotation);
+        const defect = settings ? defectOf(settings, found.value.data, rotation) : NO_ROLE;
         return defect ? `auth/token/roles/${role}: ${defect}` : checkTestPath(token);
       });
       const bounds = settings?.token_bound_cidrs ?? [];
@@ -120,46 +172,24 @@ export function vaultTokenKind(options: VaultTokenOptions): Kind {
   };
 }
 
-const RoleReading = z.object({
-  data: z.object({
-    allowed_policies: z.array(z.string()).nullish(),
-    allowed_policies_glob: z.array(z.string()).nullish(),
-    orphan: z.boolean(),
-    token_bound_cidrs: z.array(z.string()).nullish(),
-    /** The role's tokens expire after this many seconds despite renewals; 0 means no limit. Token lookups don't show it. */
-    token_explicit_max_ttl: z.number().default(0),
-    token_period: z.number(),
-  }),
-});
-
-/** Why a token is unfit for its consumers, and which setting of its role fixes that. */
-function defectOf(
-  role: z.infer<typeof RoleReading>["data"] | undefined,
-  token: LookedUp,
-  rotation: VaultTokenOptions["rotation"],
-): string | undefined {
-  if (!role) return "the role does not exist: create it";
-  if (token.type !== "service") {
-    return `the token is of type ${token.type}, which can't be revoked: set token_type to service`;
-  }
-  if (!token.orphan || !role.orphan) {
-    return "the token is not an orphan, so it is revoked when Drover's login ends: set orphan to true";
-  }
-  if (!role.token_period) {
-    return "the token expires even if it is renewed: set token_period";
-  }
-  if (token.renewable === false) return "the token can't be renewed: set renewable to true";
-  if (token.num_uses !== 0) {
-    return "the token has a limited number of uses, and Drover's test consumes them: set token_num_uses to 0";
-  }
-  if (!role.allowed_policies?.length && !role.allowed_policies_glob?.length) {
-    return "the token can inherit Drover's own policies: set allowed_policies";
-  }
-  const short = describeShortLifetime(rotation, role.token_explicit_max_ttl || undefined);
-  if (short) return `${short}: set token_explicit_max_ttl to 0, or longer`;
-  const missing = (rotation.policies ?? []).filter((policy) => !token.policies.includes(policy));
-  if (missing.length === 0) return undefined;
-  return `the token lacks the policies ${missing.join(", ")}: add them to allowed_policies`;
+/** Names the calls that a dry run can't try, and that Drover's policy denies. Without the policy `default`, Drover can't ask. */
+async function describeMissingRights(http: ApiHttp, role: string): Promise<string | undefined> {
+  const paths = [`create/${role}`, "lookup-accessor", "revoke-accessor"].map(
+    (end) => `auth/token/${end}`,
+  );
+  const call = {
+    method: "POST",
+    path: "/v1/sys/capabilities-self",
+    body: { paths },
+    repeatable: true,
+  } as const;
+  const found = await http.read(call, CapabilitiesReading).catch((error: unknown) => {
+    if (!isRefusal(error)) throw error;
+  });
+  const denied = paths.filter((path) => found?.value.data[path]?.includes("update") === false);
+  return denied.length > 0
+    ? `Drover's policy in Vault lacks update on ${denied.join(", ")}`
+    : undefined;
 }
 
 /** The response to any kind of token lookup. */
@@ -169,6 +199,7 @@ export const TokenReading = z.object({
     creation_time: z.number(),
     /** Null: it never expires. */
     expire_time: Time.nullable(),
+    identity_policies: z.array(z.string()).nullish(),
     issue_time: Time.optional(),
     last_renewal: Time.optional(),
     last_renewal_time: z.number().optional(),
@@ -193,6 +224,10 @@ function tokenStatus(token: LookedUp): CredentialStatus {
     token.last_renewal ?? (last_renewal_time ? new Date(last_renewal_time * 1_000) : undefined);
   const status = credentialStatus(accessor, renewedAt ?? createdAt, expire_time);
   return { ...status, createdAt, ...(renewedAt && { renewedAt }) };
+}
+
+function withStatus(token: LookedUp): Token {
+  return { ...token, ...tokenStatus(token) };
 }
 
 /** @returns undefined when the token is not valid. */

@@ -142,7 +142,11 @@ export async function startRealOpenBao({ bin }: { readonly bin: string }): Promi
       `-dev-root-token-id=${ROOT_TOKEN}`,
       `-dev-listen-address=${listen}`,
     ],
-    { env: { PATH: process.env.PATH, HOME: home }, cwd: home, stdio: ["ignore", "pipe", "pipe"] },
+    {
+      env: { PATH: process.env.PATH, HOME: home, AWS_EC2_METADATA_DISABLED: "true" },
+      cwd: home,
+      stdio: ["ignore", "pipe", "pipe"],
+    },
   );
   const server = watchProcess(child);
 

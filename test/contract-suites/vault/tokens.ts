@@ -305,6 +305,19 @@ export function vaultTokenTestContract(server: () => VaultServer): void {
       const { trial } = await tryWith({ role });
       const why = expect.stringMatching(new RegExp(`^auth/token/roles/${role}: .*${fix}`));
       expect(trial).toEqual({ works: false, why });
+      // A dry run knows as much from the role, but not Drover's address.
+      const kind = tokenKind(server(), { role }, sessionOf(server(), "everything"));
+      expect((await kind.preview(undefined)).refusal).toEqual(unfit.boundCidrs ? undefined : why);
+    });
+
+    test("is prepared by asking for Drover's own capabilities", async () => {
+      const paths = [`auth/token/create/${ROTATED_TOKEN_ROLE}`, "auth/token/create/other"];
+      const token = await sessionOf(server(), "rotate").token();
+      const { body } = await call(server(), "POST", "sys/capabilities-self", {
+        token,
+        body: { paths },
+      });
+      expect(body.data).toEqual({ [paths[0]]: ["update"], [paths[1]]: ["deny"] });
     });
 
     test("fails for one that lacks a policy, or whose role has gone", async () => {
