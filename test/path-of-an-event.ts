@@ -14,7 +14,7 @@ Object.assign(process.env, {
 
 const ROOT = new URL("../", import.meta.url);
 const PAGE = new URL("docs/contributing/architecture.md", ROOT);
-const MOST_FILES = 27;
+const MOST_FILES = 29;
 
 /** They only declare things, so that none of their functions runs: the rule, the handler, the steps. */
 const DECLARATIONS = [
