@@ -54,6 +54,19 @@ function waitsFor({ attempt, waiting, last, current, nothingSince }: RotationIte
   return current?.expiresAt ? `expires ${formatTime(current.expiresAt)}` : "-";
 }
 
+/** Why a rotation's attempt or its last scheduled check fails. A rotation that has succeeded since that check disproves it. */
+export function describeRotationFailure(
+  { name, attempt, waiting, rotatedAt }: RotationItem,
+  watch: WatchItem | undefined,
+): string | undefined {
+  if (attempt?.takenBack) return attempt.takenBack.why;
+  // The step `mint` waits only after a failure.
+  if (attempt && (attempt.awaySince || waiting?.step === "mint")) return waiting?.why;
+  const workedAt = attempt?.testedAt ?? rotatedAt;
+  if (!watch || (workedAt && workedAt > watch.lookedAt)) return undefined;
+  return watch.unchecked?.find((each) => each.name === name)?.why;
+}
+
 /** Since when the current credential is in use, if that is known. */
 function currentSince({ rotatedAt, current }: RotationItem): Date | undefined {
   return rotatedAt ?? current?.createdAt;

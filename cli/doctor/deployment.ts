@@ -15,8 +15,10 @@ import { BUS_DENIALS, busStatementId } from "../../core/contracts/events/bus-pol
 import type { GroupName } from "../../core/contracts/ids.ts";
 import { RELEASE } from "../../core/contracts/stored/formats.ts";
 import { type Mode, type ModeItem, modeOf } from "../../core/contracts/stored/mode.ts";
-import type { SweepReport } from "../../core/contracts/stored/table.ts";
+import { CODES, type SweepReport } from "../../core/contracts/stored/table.ts";
+import { counted, oneLine, quoted } from "../../core/contracts/util/text.ts";
 import { ifUnreadable } from "../../core/engine/stored.ts";
+import { statusOf } from "../../core/nodes/status.ts";
 import { errorsOf } from "../../views/problems/problem.ts";
 import { siteStateOf } from "../../views/sites.ts";
 import { type FunctionQueue, findQueues } from "../../views/sources/dead-letters.ts";
@@ -192,6 +194,16 @@ export function judgeSite(name: string, report: SweepReport | undefined, now: Da
 
 async function checkOperations(table: TableConnection): Promise<Result[]> {
   const records = await readUnfinished(table);
+  // Only a join shows whether join-client can log in to Vault, since each function has a role of its own.
+  const failing = records.filter(
+    (record) =>
+      statusOf(record).activity === "joining" && record.waiting?.code === CODES.failedCall,
+  );
+  const [first] = failing;
+  if (first) {
+    const text = `${counted(failing.length, "node")} can't join: ${oneLine(first.waiting?.why ?? "", 2_000)}`;
+    return [wrong(text, `drover history ${quoted(first.nodeId)}`)];
+  }
   const isNoneStuck = !records.some((record) => isStuck(record, new Date()));
   return isNoneStuck ? [ok(`${records.length} nodes in progress, and none of them is stuck`)] : [];
 }

@@ -311,7 +311,7 @@ export interface Flow<Of extends Pass = Pass> {
 export { PERSIST_BEFORE_ACTING } from "../contracts/stored/table.ts";
 
 /** The code of the wait after a failed call. Time under this code does not count toward any other wait. */
-export const FAILED_CALL = "failed-call";
+export const FAILED_CALL = CODES.failedCall;
 
 /**
  * Runs a flow's steps from the first, until one waits or finishes.

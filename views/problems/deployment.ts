@@ -2,7 +2,7 @@ import { kindOfAlarm, severityOf } from "../../core/contracts/alarms.ts";
 import { selects } from "../../core/contracts/config/group-names.ts";
 import { modeOf } from "../../core/contracts/stored/mode.ts";
 import { counted, quoted } from "../../core/contracts/util/text.ts";
-import { rotationRow } from "../rotations.ts";
+import { describeRotationFailure, rotationRow } from "../rotations.ts";
 import { siteStateOf } from "../sites.ts";
 import type { Cluster } from "../sources/watch.ts";
 import { describeOverdueSweep, sweepProblems } from "../sweep.ts";
@@ -136,7 +136,10 @@ export function* credentialProblems({ sources }: Cluster, now: Date): Iterable<P
     const since = record.current?.expiresAt;
     if (since && since <= now)
       yield { ...about, tone: "bad", title: `Credential ${name} has expired`, since };
-    if (state === "taken-back")
+    const failure = describeRotationFailure(record, watch);
+    if (failure)
+      yield { ...about, tone: "warn", title: `Rotation ${name} is failing`, why: failure };
+    else if (state === "taken-back")
       yield { ...about, tone: "warn", title: `Rotation ${name} was rolled back` };
   }
   for (const { name, state, why = "" } of watch?.credentials ?? []) {

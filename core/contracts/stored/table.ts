@@ -252,8 +252,8 @@ export const CODES = {
   /** The last line of a dry run for one node. */
   dryRunFinished: "dry-run-finished",
   /**
-   * A dry run's verdict that a node's operation would not begin. The line has a `why` unless the node's moves give the
-   * reason.
+   * A dry run's verdict that a node's operation would not begin, or that a rotation would fail. The line has a `why`
+   * unless the node's moves give the reason.
    */
   dryRunBlocked: "verdict-blocked",
   /** A line of a dry run that has a `move`. */
@@ -264,6 +264,8 @@ export const CODES = {
   unverified: "unverified",
   /** Marks a run's line that says how many of its nodes are done, and the run's wait for the remaining nodes. */
   progress: "progress",
+  /** A step waits to repeat a call that has failed. */
+  failedCall: "failed-call",
   /** A voluntary drain waits for one of the node's jobs. */
   blockedByJob: "blocked-by-job",
   /** A drain waits for capacity or for a second replica before it begins. */

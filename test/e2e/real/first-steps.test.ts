@@ -1,19 +1,14 @@
-import { readFileSync, rmSync } from "node:fs";
+import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { expect, it } from "vitest";
 import { operator } from "../../contract-suites/nomad/clusters.ts";
 import { jobBody } from "../../contract-suites/nomad/jobs.ts";
 import { ID, OTHER } from "../../helpers/cli.ts";
-import { REPOSITORY } from "../../helpers/samples.ts";
-import { startTeam } from "../world/team.ts";
+import { blockAfter, startTeam } from "../world/team.ts";
 
 const GUIDE = "docs/getting-started/deploy.md";
 
-/** The lines of the first block of commands after a text. */
-function commandsAfter(page: string, text: string): string[] {
-  const [, rest] = readFileSync(join(REPOSITORY, page), "utf8").split(text);
-  return /```sh\n(.*?)\n```/s.exec(rest)[1].split("\n");
-}
+const commandsAfter = (page: string, text: string) => blockAfter(page, text).split("\n");
 
 it("the README and the guide lead from a token to an observed termination, its report, and a drained node", async () => {
   const { nomad, aws, folder, run } = await startTeam([ID, OTHER]);

@@ -14,9 +14,17 @@ import { realNomadAgents } from "./real-nomad.ts";
 /** AWS is the model, so two commands have stand-ins: `drover deploy` starts the functions in this process, and `aws` calls the model. */
 const SHELL = `set -euo pipefail
 nomad() { "${program("nomad")}" "$@"; }
+consul() { "${program("consul")}" "$@"; }
+vault() { "${program("vault")}" "$@"; }
 aws() { echo "aws $*" >>requests; }
 drover() { if [ "$*" = deploy ]; then echo deploy >>requests; else "${process.execPath}" "${REPOSITORY}/bin/drover.ts" "$@"; fi; }
 `;
+
+/** The first block of a page in this language after a text. */
+export function blockAfter(page: string, text: string, language = "sh"): string {
+  const [, rest] = readFileSync(join(REPOSITORY, page), "utf8").split(text);
+  return rest.split(`\`\`\`${language}\n`)[1].split("\n```")[0];
+}
 
 /** A team's cluster, and an empty folder with a shell in which Nomad's CLI works. @param client more of each agent's `client` block. */
 export async function startTeam(instances: string[], client = {}) {
@@ -79,14 +87,37 @@ export async function startTeam(instances: string[], client = {}) {
         world.environment[ENVIRONMENT.table],
         5,
       );
-    } else if (request) {
-      const [, id] =
-        /^aws autoscaling terminate-instance-in-auto-scaling-group --instance-id (\S+) --no-should-decrement-desired-capacity$/.exec(
-          request,
-        );
-      aws.autoScaling.terminateInstance(id, false);
-    }
+    } else if (request) callAws(aws, folder, request);
     return text;
   }
-  return { nomad, agents, aws, folder, run };
+  return { nomad, agents, aws, folder, run, bash, env, rotations: world.rotations };
+}
+
+/** Carries a command of the AWS CLI out on the model. */
+function callAws({ autoScaling, secrets }, folder: string, command: string): void {
+  const words = command.split(" ");
+  const option = (name: string) => {
+    expect(words).toContain(`--${name}`);
+    return words[words.indexOf(`--${name}`) + 1];
+  };
+  const commands = {
+    "autoscaling terminate-instance-in-auto-scaling-group": () => {
+      option("no-should-decrement-desired-capacity");
+      autoScaling.terminateInstance(option("instance-id"), false);
+    },
+    "autoscaling put-lifecycle-hook": () =>
+      autoScaling.putHook(option("auto-scaling-group-name"), {
+        name: option("lifecycle-hook-name"),
+        transition: option("lifecycle-transition")
+          .replace("autoscaling:EC2_INSTANCE_", "")
+          .toLowerCase(),
+        heartbeatTimeoutSeconds: Number(option("heartbeat-timeout")),
+        defaultResult: option("default-result"),
+      }),
+    "secretsmanager create-secret": () => {
+      const file = join(folder, option("secret-string").replace("file://", ""));
+      secrets.create(option("name"), readFileSync(file, "utf8"));
+    },
+  };
+  commands[`${words[1]} ${words[2]}`]();
 }
