@@ -1,4 +1,5 @@
 import { DRAIN_META_KEY } from "../contracts/names.ts";
+import { keptForDataAt } from "../contracts/stored/node-item.ts";
 import type { Holder, IneligibleNodes } from "../contracts/stored/sweep-item.ts";
 import { addSeconds } from "../contracts/util/time.ts";
 import { ifUnreadable } from "../engine/stored.ts";
@@ -66,7 +67,7 @@ export async function withoutKeptNodes(
     withData.map((id) => ports.nodes.get(id).catch(ifUnreadable(undefined))),
   );
   const kept = withData.filter((_, index) => {
-    const at = records[index]?.progress.heal?.keptForDataAt;
+    const at = keptForDataAt(records[index]);
     return at && now < addSeconds(at, KEPT_VALID_SECONDS);
   });
   const left = nodes.filter((node) => !kept.some((id) => id === instanceOf(node)));

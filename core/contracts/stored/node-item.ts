@@ -581,3 +581,8 @@ export function isUnjoined(record: NodeItem | undefined): boolean {
 export function isFallback(record: NodeItem | undefined): boolean {
   return record?.waiting?.code === CODES.fallback;
 }
+
+/** When healing last kept the down node for its data. */
+export function keptForDataAt(item: Pick<NodeItem, "progress"> | undefined): Date | undefined {
+  return item?.progress.heal?.keptForDataAt;
+}
