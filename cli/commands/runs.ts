@@ -4,7 +4,7 @@ import { Command, Option } from "commander";
 import { type Asked, runbookOf } from "../../core/contracts/events/runbooks.ts";
 import { GroupName, RunId } from "../../core/contracts/ids.ts";
 import { type Mode, modeKeyOf, modeOf } from "../../core/contracts/stored/mode.ts";
-import type { RunItem } from "../../core/contracts/stored/run-item.ts";
+import { type RunItem, withPairing } from "../../core/contracts/stored/run-item.ts";
 import { runProgress } from "../../core/contracts/stored/run-progress.ts";
 import { quoted } from "../../core/contracts/util/text.ts";
 import { formatTime } from "../../core/contracts/util/time.ts";
@@ -72,7 +72,7 @@ async function runs(id: string | undefined, options: Options): Promise<void> {
   const connection = await deployment.table();
   if (id) return showRun(connection, id, options);
   const all = await readRuns(connection);
-  if (options.json) return print(JSON.stringify(all, null, 2));
+  if (options.json) return print(JSON.stringify(all.map(withPairing), null, 2));
   if (all.length === 0) return print("nobody has started a runbook");
   const columns = {
     id: "run",
@@ -120,7 +120,7 @@ async function showRun(
 ): Promise<void> {
   const run = await readRun(connection, id);
   if (!run) throw new UserError(`there is no run ${id}: drover runs lists them`);
-  if (json) print(JSON.stringify(run));
+  if (json) print(JSON.stringify(withPairing(run)));
   else {
     print(`${run.runbook}, event ${run.eventId}, asked for ${JSON.stringify(run.asked)}`);
     const plan = await readPlan(connection, run);

@@ -1,7 +1,7 @@
 import { instanceIdsOf } from "../cluster/group-size.ts";
 import type { InstanceId } from "../contracts/ids.ts";
 import { isInService, isTerminating } from "../contracts/lifecycle.ts";
-import type { Replacement } from "../contracts/stored/run-item.ts";
+import { KEPT_HEALTHY, type Replacement } from "../contracts/stored/run-item.ts";
 import { CODES } from "../contracts/stored/table.ts";
 import { listed } from "../contracts/util/text.ts";
 import { secondsBetween } from "../contracts/util/time.ts";
@@ -15,8 +15,6 @@ import type { GroupToRoll, NodeParts } from "./view.ts";
 import { keepsFallback } from "./window.ts";
 
 const POLL_SECONDS = 5;
-/** Each healthy entry costs a read in every pass. The oldest show that the image has settled, and the newest are watched. */
-const KEPT_HEALTHY = { oldest: 10, newest: 40 };
 
 /** Notes which old instances have ended, and tracks each new instance until it is healthy. */
 export function trackReplacements(roll: Roll): undefined {

@@ -1,5 +1,5 @@
 import { expect, it } from "vitest";
-import { withoutPairing } from "../../core/contracts/stored/run-item.ts";
+import { withoutPairing, withPairing } from "../../core/contracts/stored/run-item.ts";
 import { newInstancesOf } from "../../core/rolls/new-instances.ts";
 import { withEffects } from "../../core/rolls/outcome.ts";
 
@@ -75,4 +75,34 @@ it.each([
   ],
 ])("the outcome `%s` names no job twice", (why, record, effects) => {
   expect(withEffects(why, record)).toBe(why + effects);
+});
+
+/** A roll whose nodes have ended in the reverse of their order. */
+function endedRoll(nodeCount: number, ids: string[]) {
+  const nodes = Array.from({ length: nodeCount }, (_, n) => ({
+    successor: { state: "not-needed", since: new Date(nodeCount - n) },
+  }));
+  return {
+    nodes,
+    surge: { count: 0, added: ids.map((id) => healthy(id)), launchedAt: new Date(0) },
+  };
+}
+const FIFTY = Array.from({ length: 50 }, (_, n) => `new-${n}`);
+
+it.each([
+  ["has shrunk", 3, ["a", "b"], ["a", "b", "not-needed"]],
+  ["has grown", 1, ["a", "b"], ["a"]],
+  ["is larger than the list", 52, FIFTY, FIFTY.toSpliced(10, 0, "healthy", "healthy")],
+])("the printed pairs of a group that %s invent no id", (_, count, ids, expected) => {
+  const { nodes } = withPairing(endedRoll(count, ids));
+  expect(nodes.map(({ successor }) => successor.id ?? successor.state).reverse()).toEqual(expected);
+});
+
+it("a successor that 0.8.0 has stored is printed unchanged", () => {
+  const { nodes, surge } = endedRoll(1, ["a"]);
+  const runs = [
+    { nodes, surge: { ...surge, launchedAt: undefined } },
+    { nodes: [{ successor: healthy("b") }], surge },
+  ];
+  expect(runs.map(withPairing)).toEqual(runs);
 });

@@ -26,6 +26,12 @@ const Replacement = z.object({
 });
 export type Replacement = z.output<typeof Replacement>;
 
+/**
+ * The healthy entries that `surge.added` keeps, since each costs a read in every pass. The oldest show that the image has settled, and
+ * the newest are watched.
+ */
+export const KEPT_HEALTHY = { oldest: 10, newest: 40 } as const;
+
 /** A service with one replica that a drain has stopped and started elsewhere. */
 export const RunRestart = z.object({
   /** `namespace/job`, or `job` in the default namespace. */
@@ -285,6 +291,32 @@ export function withoutPairing(run: RunItem): RunItem {
     })),
     surge: { ...surge, added: [...surge.added.filter(isNeeded), ...paired] },
   };
+}
+
+/**
+ * A run as `--json` prints it: the ended nodes get the new instances as their `successor`, both in order. Auto Scaling names no pairs, so
+ * none are stored. A replacement whose entry the roll has dropped was healthy, and has no id.
+ */
+export function withPairing(run: RunItem): RunItem {
+  const { nodes, surge } = run;
+  // Releases up to 0.8.0 store their own pairs, and no `launchedAt`.
+  if (!nodes || !surge?.launchedAt || withoutPairing(run) !== run) return run;
+  const ended = nodes
+    .flatMap(({ successor }) => successor ?? [])
+    .sort((a, b) => +a.since - +b.since);
+  const { oldest, newest } = KEPT_HEALTHY;
+  const { added, count } = surge;
+  const droppedCount =
+    added.length < oldest + newest ? 0 : Math.max(0, ended.length + count - added.length);
+  const dropped = ended
+    .slice(oldest, oldest + droppedCount)
+    .map(({ since }): Replacement => ({ state: "healthy", since }));
+  const all = added.toSpliced(oldest, 0, ...dropped);
+  const pair = (node: RunNode): RunNode => {
+    const successor = node.successor && all[ended.indexOf(node.successor)];
+    return successor ? { ...node, successor } : node;
+  };
+  return { ...run, nodes: nodes.map(pair) };
 }
 
 /** The group that a run rolls or empties. */
