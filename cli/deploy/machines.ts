@@ -109,7 +109,13 @@ async function checkOfferings(
             Location === zone && instanceTypes.includes(InstanceType),
         ),
     );
-    if (lacking.length === 0) return [];
+    if (lacking.length === 0) {
+      const unoffered = (instanceTypes ?? []).filter(
+        (type) => !offerings.some(({ InstanceType }) => InstanceType === type),
+      );
+      const text = `${path}: no zone of ${region} offers ${listed(unoffered)}. Check the spelling, or remove it.`;
+      return unoffered.length > 0 ? { text, isFatal: false } : [];
+    }
     const text = `${path}: EC2 does not offer ${listed(instanceTypes ?? [])} in ${listed(lacking)}. Choose another instance type, or other zones.`;
     // Fatal only if no zone offers the type. Otherwise Auto Scaling launches in the other zones.
     return { text, isFatal: minSize > 0 && lacking.length === zonesOf(machines).length };

@@ -12,12 +12,13 @@ import { SqsEventSource } from "aws-cdk-lib/aws-lambda-event-sources";
 import { LogGroup } from "aws-cdk-lib/aws-logs";
 import { Construct } from "constructs";
 import { CONFIG_FILE_NAME } from "../../core/contracts/config/deployed.ts";
-import { concurrencyOf } from "../../core/contracts/config/index.ts";
+import { concurrencyOf, functionsOf } from "../../core/contracts/config/index.ts";
 import { memoryOf } from "../../core/contracts/config/size.ts";
 import { FUNCTIONS, type FunctionName } from "../../core/contracts/functions.ts";
 import { ENVIRONMENT, type FlowName } from "../../core/contracts/names.ts";
 import { TIMINGS, timingsOf } from "../../core/contracts/util/time.ts";
 import { FUNCTION_PERMISSIONS } from "../permissions/function-permissions.ts";
+import { passRolePolicies } from "../permissions/patching.ts";
 import {
   allow,
   combine,
@@ -69,12 +70,17 @@ export class EventDrivenFunction extends Construct {
     const { isInVpc, load, everyMinutes } = FUNCTIONS[name];
     // The Vault of a cluster knows the functions by the ARNs of their roles.
     const roleName = config.cluster && functionName;
+    const runsRunbooks = name === "run-runbook";
     this.role = new FunctionRole(this, "Role", {
       functionName,
       roleName,
       logGroup,
       permissions,
       isInVpc,
+      // See `sendHintsTo` and `redriveFor`.
+      queueCount:
+        FUNCTIONS[name].hintsTo.length + (runsRunbooks ? 2 * functionsOf(config).length : 0),
+      attachedCount: runsRunbooks ? passRolePolicies(config).length : 0,
     });
     this.function = new LambdaFunction(this, "Function", {
       functionName,

@@ -25,6 +25,11 @@ const NETWORK_INTERFACE_ACTIONS = [
 /** Without a higher quota, IAM attaches no more of them to a role. */
 const MANAGED_POLICIES = 10;
 
+/** The network's policy, and the default policy's actions, log group and own queues, with the longest names. */
+const BASE_CHARACTERS = 2_000;
+/** The longest ARN of a queue, as an entry of a list. */
+const QUEUE_CHARACTERS = 131;
+
 interface FunctionRoleProps {
   readonly functionName: string;
   /** @default CloudFormation chooses one */
@@ -32,6 +37,10 @@ interface FunctionRoleProps {
   readonly logGroup: ILogGroup;
   readonly permissions: Permissions;
   readonly isInVpc: boolean;
+  /** How many queues of other functions the role's default policy is going to name. */
+  readonly queueCount: number;
+  /** How many managed policies other stacks attach to the role. */
+  readonly attachedCount: number;
 }
 
 /**
@@ -52,10 +61,12 @@ export class FunctionRole extends Role {
       acknowledgeWildcards(this.#policy("Network", network.statements), network.wildcards);
     }
     const { statements, wildcards } = props.permissions;
-    const [first = [], ...more] = spreadStatements(this, statements);
-    if (more.length > MANAGED_POLICIES) {
+    const inlineLeft = INLINE_CHARACTERS - BASE_CHARACTERS - props.queueCount * QUEUE_CHARACTERS;
+    const [first = [], ...more] = spreadStatements(this, statements, inlineLeft);
+    const managedCount = more.length + props.attachedCount;
+    if (managedCount > MANAGED_POLICIES) {
       throw new ConfigError(
-        `what ${functionName} may do takes ${more.length + 1} policies of ${POLICY_CHARACTERS} characters, and a ` +
+        `what ${functionName} may do takes ${managedCount + 1} policies of ${POLICY_CHARACTERS} characters, and a ` +
           `role can have ${MANAGED_POLICIES + 1} of them: it names each secret, parameter and group that the ` +
           "configuration does; move some to a deployment of their own",
       );
@@ -103,18 +114,21 @@ function networkInterfaces(scope: Construct, functionName: string): Permissions 
 /**
  * Spreads statements over policies, in their order. A statement that is too long is split into several, which allow the
  * same together.
+ * @param firstCharacters a further limit for the first policy.
  * @returns the statements of each policy, and at least one policy.
  * @throws {RangeError} for a statement that can't be split into short enough ones.
  */
 function spreadStatements(
   scope: Construct,
   statements: readonly PolicyStatement[],
+  firstCharacters: number,
 ): PolicyStatement[][] {
   let policy: PolicyStatement[] = [];
   const policies = [policy];
   const waiting = [...statements];
   for (let next = waiting.shift(); next; next = waiting.shift()) {
-    const [fits, rest] = splitStatement(scope, next, charactersLeft(scope, policy));
+    const reserved = policies.length === 1 ? Math.max(0, POLICY_CHARACTERS - firstCharacters) : 0;
+    const [fits, rest] = splitStatement(scope, next, charactersLeft(scope, policy) - reserved);
     if (fits) policy.push(fits);
     if (!rest) continue;
     if (policy.length === 0) {
@@ -172,6 +186,8 @@ function listsOf(statement: PolicyStatement): SplittableList[] {
 
 /** IAM's limit for a managed policy. It does not count spaces. */
 export const POLICY_CHARACTERS = 6_144;
+/** IAM's limit for all inline policies of a role together. */
+export const INLINE_CHARACTERS = 10_240;
 
 const AROUND_STATEMENTS = '{"Version":"2012-10-17","Statement":[]}'.length;
 /** Stands for a reference to a resource of the stack, whose ARN or name is not longer. */
@@ -191,18 +207,23 @@ export function charactersLeft(scope: Construct, statements: readonly PolicyStat
 
 /** The length of a statement as IAM counts it, or a little more. */
 function charactersOf(scope: Construct, statement: PolicyStatement): number {
-  const resolved = Stack.of(scope).resolve(statement.toJSON());
-  return JSON.stringify(resolved, (_key, value) => (isReference(value) ? longest(value) : value))
-    .length;
+  return policyLength(scope, statement.toJSON(), (name) => PSEUDO_PARAMETERS[name] ?? REFERENCE);
 }
 
-/** A text that is as long as a reference can become. */
-function longest(part: string | Reference): string {
-  if (typeof part === "string") return part;
-  const [separator, parts] = part["Fn::Join"] ?? [];
-  return Array.isArray(parts)
-    ? parts.map(longest).join(separator)
-    : (PSEUDO_PARAMETERS[part.Ref ?? ""] ?? REFERENCE);
+/** The length of a policy or a statement. @param standIn the text for a value that only CloudFormation knows. */
+export function policyLength(
+  scope: Construct,
+  policy: unknown,
+  standIn: (name: string) => string,
+): number {
+  const textOf = (part: string | Reference): string => {
+    if (typeof part === "string") return part;
+    const [separator, parts] = part["Fn::Join"] ?? [];
+    return Array.isArray(parts) ? parts.map(textOf).join(separator) : standIn(part.Ref ?? "");
+  };
+  const resolved = Stack.of(scope).resolve(policy) ?? {};
+  return JSON.stringify(resolved, (_key, value) => (isReference(value) ? textOf(value) : value))
+    .length;
 }
 
 /** A function of CloudFormation, as a template has it. */

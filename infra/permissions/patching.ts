@@ -1,5 +1,6 @@
 import { Stack } from "aws-cdk-lib";
 import type { Construct } from "constructs";
+import { serversGroup } from "../../core/contracts/config/cluster.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
 import { patchedGroups } from "../../core/contracts/config/patching.ts";
 import {
@@ -69,4 +70,18 @@ export function patchGroups(scope: Construct, config: Config): Permissions {
       withTag("aws:autoscaling:groupName", warm),
     ),
   );
+}
+
+/** So many of the longest ARNs of roles fit into a managed policy. */
+const ROLES_PER_POLICY = 40;
+
+/** The managed policies with `iam:PassRole` that the machine stacks attach to run-runbook's role: the groups' names of each. */
+export function passRolePolicies(config: Parameters<typeof patchedGroups>[0]): string[][] {
+  const names = patchedGroups(config).flatMap(({ name, parameter }): string[] =>
+    parameter ? [name] : [],
+  );
+  const policies = Map.groupBy(names, (name, index) =>
+    name === serversGroup(config) ? name : Math.floor(index / ROLES_PER_POLICY),
+  );
+  return [...policies.values()];
 }

@@ -11,6 +11,7 @@ import type { FromConfig } from "../constructs/automation.ts";
 import { addBoundary } from "../constructs/owners-policies.ts";
 import { addTags } from "../constructs/tags.ts";
 import { AutomationStack } from "./automation-stack.ts";
+import { refuseOversized } from "./limits.ts";
 import { PlatformStack } from "./platform-stack.ts";
 
 /** The name, place and protection of one of a deployment's stacks. */
@@ -49,10 +50,11 @@ export function addAutomation(
   return { stack, services };
 }
 
-/** Tags the resources of a stack, bounds its roles, and keeps it if it has none. */
+/** Tags the resources of a stack, bounds its roles, checks its size, and keeps it if it is empty. */
 export function finishStack(stack: Construct, config: Config): void {
   addTags(stack, config);
   addBoundary(stack, config);
+  refuseOversized(stack);
   // The CDK deletes a stack without resources, which termination protection refuses. This resource does nothing.
   if (!stack.node.findAll().some(CfnResource.isCfnResource))
     new CfnWaitConditionHandle(stack, "Empty");

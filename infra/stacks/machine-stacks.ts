@@ -2,7 +2,6 @@ import { CfnOutput, Stack, type StackProps } from "aws-cdk-lib";
 import { type IRole, ManagedPolicy, Role } from "aws-cdk-lib/aws-iam";
 import type { Construct } from "constructs";
 import { groupName } from "../../core/contracts/config/cluster.ts";
-import { patchedGroups } from "../../core/contracts/config/patching.ts";
 import { nodePoolOf } from "../../core/contracts/config/pools.ts";
 import { keptVolumesOf, SIZE_WITH_STANDBY } from "../../core/contracts/config/volumes.ts";
 import { SERVERS_TAG } from "../../core/contracts/names.ts";
@@ -10,6 +9,7 @@ import { KeptVolume } from "../constructs/kept-volume.ts";
 import { MachineGroup } from "../constructs/machine-group.ts";
 import { clientAgents, type Deployment, serverAgents } from "../machines/agents.ts";
 import { RELEASES_OUTPUT, withSoftware } from "../machines/software.ts";
+import { passRolePolicies } from "../permissions/patching.ts";
 import { allow, combine } from "../permissions/statements.ts";
 import type { Platform } from "../platform/platform.ts";
 import type { FoundationStack } from "./foundation-stack.ts";
@@ -86,13 +86,18 @@ export class PoolsStack extends Stack {
  * @param roles by the names of the stack's groups.
  */
 function allowPatching(stack: Stack, config: Deployment, roles: ReadonlyMap<string, IRole>): void {
-  const arns = patchedGroups(config).flatMap(({ name, parameter }) =>
-    parameter ? (roles.get(name)?.roleArn ?? []) : [],
-  );
-  if (arns.length === 0) return;
+  const parts = passRolePolicies(config)
+    .map((names) => names.flatMap((name) => roles.get(name)?.roleArn ?? []))
+    .filter((arns) => arns.length > 0);
   const conditions = { StringEquals: { "iam:PassedToService": "ec2.amazonaws.com" } };
-  new ManagedPolicy(stack, "Patching", {
-    roles: [Role.fromRoleName(stack, "Patcher", `${config.name}-run-runbook`)],
-    statements: [...allow(["iam:PassRole"], arns, { conditions }).statements],
-  });
+  const patcher = Role.fromRoleName(stack, "Patcher", `${config.name}-run-runbook`);
+  const [first, ...more] = parts.map(
+    (arns, index) =>
+      new ManagedPolicy(stack, `Patching${index > 0 ? index + 1 : ""}`, {
+        roles: [patcher],
+        statements: [...allow(["iam:PassRole"], arns, { conditions }).statements],
+      }),
+  );
+  // A role that moves to a later policy has to be there before the first one loses it.
+  first?.node.addDependency(...more);
 }

@@ -109,6 +109,13 @@ describe("the checks before the first stack", () => {
     expect(await check(answers, PINNED)).toMatch(expected);
   });
 
+  it("warn of a type that no zone offers, although the pool has another", async () => {
+    const types = { "cluster.pools.default.instanceTypes": ["m7g.large", "m7g.lage"] };
+    expect(await check({}, types)).toMatch(
+      /^warning: cluster.pools.default: no zone .* m7g.lage\./,
+    );
+  });
+
   it("find a pinned checksum that HashiCorp has not signed, and nothing without the list", async () => {
     const pinned = { "cluster.software.nomad": release("2.1.9") };
     expect(await check({}, pinned)).toBe("");

@@ -1,7 +1,13 @@
 import { readFileSync } from "node:fs";
+import { join } from "node:path";
 import { expect, it } from "vitest";
+import { parse } from "yaml";
+import { checkWritten } from "../../../core/contracts/config/file.ts";
 import { serviceControlStatements } from "../../../infra/permissions/service-control-policy.ts";
-import { EVERY_FIELD, EXAMPLES, ISOLATED } from "./examples.ts";
+import { IS_GATE, outsideGate } from "../../helpers/gate.ts";
+import { REPOSITORY } from "../../helpers/samples.ts";
+import { EVERY_FIELD, EXAMPLES, ISOLATED, withResources } from "./examples.ts";
+import { synthesize } from "./sample-stack.ts";
 
 /** Names that CloudFormation generates end in a logical id here. The real ones have up to 14 random characters more. */
 function size(value = "") {
@@ -145,8 +151,36 @@ const LIMITS = [
 /** A reference to a queue is its name here, and its URL on AWS. */
 const URL_BYTES = "https://sqs.ap-southeast-1.amazonaws.com/123456789012/".length;
 
+/** production.yaml with the longest names, and with copies of its first pool. */
+async function enlarged(poolCount: number, platform = {}) {
+  const folder = join(REPOSITORY, "examples");
+  const file = parse(readFileSync(join(folder, "production.yaml"), "utf8"));
+  const { pools } = file.cluster;
+  while (pools.length < poolCount)
+    pools.push({ ...pools[0], name: `pool-${pools.length}`.padEnd(31, "x") });
+  Object.assign(file, { name: "n".repeat(31), region: "ap-southeast-2" });
+  Object.assign(file.platform, platform);
+  const config = checkWritten(file, "drover.yaml", folder);
+  return withResources({ config, ...(await synthesize(config)) });
+}
+
+const LARGEST = [EXAMPLES.production, ISOLATED, EVERY_FIELD, await enlarged(8)];
+if (!IS_GATE) LARGEST.push(await enlarged(48));
+
+outsideGate(() => {
+  it("more pools than a deployment can hold are refused at synthesis", async () => {
+    await expect(enlarged(100)).rejects.toThrow(/a deployment of their own/);
+  });
+
+  it("a job's role that IAM would refuse is refused at synthesis", async () => {
+    const resources = Array.from({ length: 500 }, (_, n) => `arn:aws:s3:::bucket-${n}`);
+    const jobRoles = [{ job: "web", allow: [{ actions: ["s3:ListBucket"], resources }] }];
+    await expect(enlarged(0, { jobRoles })).rejects.toThrow(/web.* IAM allows 10240/);
+  });
+});
+
 it.each(LIMITS)("the largest configurations stay within the %s: %i", (_, max, measure) => {
-  const found = [EXAMPLES.production, ISOLATED, EVERY_FIELD].flatMap((example) =>
+  const found = LARGEST.flatMap((example) =>
     measure(example).map(([id, value]) => ({ name: example.config.name, id, value })),
   );
   expect(Math.max(...found.map(({ value }) => value))).toBeGreaterThan(0);
