@@ -81,18 +81,21 @@ async function deploy(path: string | undefined, options: Options): Promise<void>
   const access = options.dryRun ? "read" : "change";
   const deployment = await findDeployable({ config: path ?? options.config }, access);
   const { file } = deployment;
+  // --app deploys the templates of --out without another synthesis.
+  const isPreview = Boolean(options.dryRun) && !options.out;
   await withToolkit(file, async (toolkit) => {
     const assembly = resolve(options.app ?? options.out ?? join(toolkit.folder, "cdk.out"));
     if (!options.app) {
       print(`Synthesizing ${file}`);
-      await synthesize(toolkit, file, assembly);
+      if (isPreview) print("A dry run leaves out CloudFormation's linter. The deployment runs it.");
+      await synthesize(toolkit, file, assembly, { isPreview });
     }
     const stacks = readStacks(assembly, deployment.config);
     for (const warning of readFindings(assembly, "warning")) printError(`warning: ${warning}`);
     // Prefer the assembly's configuration: the file may have changed since --out wrote the assembly.
     const config = (options.app && readAssembledConfig(assembly)) || deployment.config;
     warnOfOldSoftware(config);
-    const job = { ...deployment, config, toolkit, yes: options.yes, roll: options.roll };
+    const job = { ...deployment, config, toolkit, isPreview, yes: options.yes, roll: options.roll };
     await retryWhileLocked(options.lockTimeout, () => planAndDeploy(job, stacks, options));
   });
 }

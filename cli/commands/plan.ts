@@ -90,7 +90,7 @@ async function readAccount(deployment: Configured): Promise<[Deployed, Revision]
   printActivity(`Synthesizing ${file}`);
   const wanted = await withToolkit(file, async (toolkit) => {
     const assembly = join(toolkit.folder, "cdk.out");
-    await synthesize(toolkit, file, assembly);
+    await synthesize(toolkit, file, assembly, { isPreview: true });
     return {
       config,
       stacks: readStacks(assembly, config),

@@ -58,7 +58,7 @@ export async function neededStacks(stacks: readonly Stack[], isOffline = false):
 }
 
 async function synthesizeIntermediate(
-  { toolkit, config }: Job,
+  { toolkit, config, isPreview }: Job,
   name: string,
   written: object,
 ): Promise<{ file: string; stacks: Stack[] }> {
@@ -68,7 +68,9 @@ async function synthesizeIntermediate(
   ];
   writeFileSync(file, JSON.stringify(written, null, 2));
   await withToolkit(file, (intermediateToolkit) =>
-    synthesize(intermediateToolkit, `the intermediate configuration "${name}"`, assembly),
+    synthesize(intermediateToolkit, `the intermediate configuration "${name}"`, assembly, {
+      isPreview,
+    }),
   );
   return { file, stacks: await neededStacks(readStacks(assembly, config)) };
 }

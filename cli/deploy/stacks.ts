@@ -21,6 +21,8 @@ import { withProgress } from "./watch.ts";
 /** One run of `drover deploy`. */
 export interface Job extends Configured {
   readonly toolkit: Toolkit;
+  /** Its templates are never deployed. */
+  readonly isPreview?: boolean;
   readonly yes: boolean | undefined;
   readonly roll: boolean | undefined;
   /** The stacks as the plan has found them. */

@@ -9,12 +9,11 @@ import { oneLine } from "../../core/contracts/util/text.ts";
 import { buildApp } from "../../infra/build-app.ts";
 import { UserError } from "../../views/errors.ts";
 import { readFindings, readStacks, type Stack } from "../deploy/assembly.ts";
-import { findPending } from "./pending.ts";
 import type { Deployed, Revision } from "./plan.ts";
 
 /**
  * Synthesizes two configurations for a plan, in this process and without the functions' code, which is the same in both.
- * CloudFormation validation takes most of the time, so it runs only for the new file, and only if a template changes.
+ * CloudFormation's linter would take most of the time, so it is left to the deployment.
  * @throws {UserError} if the new configuration can't be synthesized.
  */
 export function synthesizeBoth(before: Config, after: Config): [Deployed, Revision] {
@@ -30,9 +29,7 @@ export function synthesizeBoth(before: Config, after: Config): [Deployed, Revisi
       unsynthesized: oneLine((error as Error).message, 300),
     };
   }
-  const isChanged =
-    findPending(old.stacks.map(withoutCode), wanted.stacks.map(withoutCode)).length > 0;
-  return [old, isChanged ? synthesize(after, "all") : wanted];
+  return [old, wanted];
 }
 
 const CONTEXT = {
@@ -44,10 +41,7 @@ const CONTEXT = {
   "@aws-cdk/core:failSynthOnValidationErrors": false,
 };
 
-function synthesize(
-  config: Config,
-  checks: "none" | "cdk-nag" | "all",
-): Revision & { stacks: Stack[] } {
+function synthesize(config: Config, checks: "none" | "cdk-nag"): Revision & { stacks: Stack[] } {
   const folder = mkdtempSync(join(tmpdir(), "drover-plan-"));
   try {
     const [outdir, code] = [join(folder, "cdk.out"), join(folder, "code")];
@@ -57,7 +51,7 @@ function synthesize(
       outdir,
       treeMetadata: false,
       stackTraces: false,
-      builtinCloudFormationValidation: checks === "all",
+      builtinCloudFormationValidation: false,
     });
     buildApp(app, config, { code: () => code });
     app.synth();
@@ -83,18 +77,4 @@ function withAlignedCidr(config: Config): Config {
   if (!cluster?.network) return config;
   const network = { ...cluster.network, cidr: vpcRangeOf(cluster.network.cidr) };
   return { ...config, cluster: { ...cluster, network } };
-}
-
-/** Removes the functions' code from a template. The configuration is bundled with the code, so every edit would change it. */
-function withoutCode<Template extends Deployed["stacks"][number]>(stack: Template): Template {
-  const resources = Object.entries(stack.resources).map(
-    ([
-      id,
-      {
-        Properties: { Code, ...Properties },
-        ...resource
-      },
-    ]) => [id, { ...resource, Properties }],
-  );
-  return { ...stack, resources: Object.fromEntries(resources) };
 }

@@ -98,7 +98,9 @@ async function deploy(
   }));
   const assets = new AssetBucket();
   vi.spyOn(S3Client.prototype, "send").mockImplementation((call) => assets.answer(call));
-  const run = async ([command, ...rest]) => {
+  let isLinted = false;
+  const run = async ([command, ...rest], { variables = {} } = {}) => {
+    isLinted ||= command === "synth" && variables.CDK_VALIDATION !== "false";
     if (command === "synth") writeAssembly(rest.at(-1));
     else done.push([command, ...rest.slice(0, -2)].join(" ").replace(" --exclusively", ""));
     if (rest.includes(repairedBy) && !isDenied)
@@ -118,10 +120,24 @@ async function deploy(
     if (StackStatus) return { Stacks: [{ StackStatus, EnableTerminationProtection: true }] };
     throw isDenied ? DENIED : new Error(`Stack with id ${input.StackName} does not exist`);
   });
-  return { done, ...(await drover(["deploy", "--config", FILE, ...args])), ...assets.record };
+  return {
+    done,
+    ...(await drover(["deploy", "--config", FILE, ...args])),
+    ...assets.record,
+    isLinted,
+  };
 }
 
 describe("drover deploy", () => {
+  it.each([
+    ["a deployment", true, ["--yes"]],
+    ["a dry run", false, ["--dry-run"]],
+    ["templates for --app", true, ["--dry-run", "--out", join(folder, "linted")]],
+  ])("runs the linter for %s: %s", async (_, expected, args) => {
+    const { isLinted, stdout } = await deploy(args);
+    expect([isLinted, /leaves out .* linter/.test(stdout)]).toEqual([expected, !expected]);
+  });
+
   it("warns that notifications reach nobody", async () => {
     const { code, stderr } = await deploy(["--yes"]);
     expect([code, stderr]).toEqual([0, expect.stringContaining("there are no recipients")]);
