@@ -84,14 +84,22 @@ export async function runDrover(args: readonly string[]): Promise<void> {
   }
 }
 
+const SYNONYMS: ReadonlyMap<string, string> = new Map([
+  ["pause", "mode pause"],
+  ["observe", "mode observe"],
+  ["resume", "mode act"],
+  ["uncordon", "run release-nodes"],
+]);
+
 /** Suggests `drover run drain-nodes` to users who type `drover drain`, as they would with kubectl. */
 async function refuseRunbookAsCommand(word: string): Promise<void> {
   if (!/^\w{4}/.test(word) || Object.values(COMMANDS).some((entries) => word in entries)) return;
   if (word === "help") return;
   const { commands } = (await import("./commands/run.ts")).runCommand();
-  const meant = commands.find((each) => `${each.name()}-`.startsWith(`${word}-`));
+  const runbook = commands.find((each) => `${each.name()}-`.startsWith(`${word}-`));
+  const meant = runbook ? `run ${runbook.name()}` : SYNONYMS.get(word);
   if (!meant) return;
-  const message = `error: unknown command '${word}': did you mean "drover run ${meant.name()}"?`;
+  const message = `error: unknown command '${word}': did you mean "drover ${meant}"?`;
   throw new CommanderError(1, "commander.unknownCommand", message);
 }
 

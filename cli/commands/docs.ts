@@ -1,17 +1,20 @@
 import { globSync, readFileSync } from "node:fs";
 import { basename, join } from "node:path";
 import { Command } from "commander";
+import { quoted } from "../../core/contracts/util/text.ts";
 import { UserError } from "../../views/errors.ts";
 import { FORMER_PAGES } from "../former-pages.ts";
 import { print } from "../output.ts";
 
 const FOLDER = join(import.meta.dirname, "../../docs");
+/** Searched only by name, since it describes former releases. */
+const CHANGELOG = "../CHANGELOG.md";
 /** The pages, grouped as in the index. alarms.md is not in a group's folder, since deployed alarms link to its path. */
 const GROUPS = {
   "Getting started": ["getting-started/*.md"],
   Concepts: ["concepts/*.md"],
   "How-to": ["tasks/*.md", "alarms.md"],
-  Reference: ["reference/*.md", "../CHANGELOG.md"],
+  Reference: ["reference/*.md", CHANGELOG],
 };
 
 /** Pages that can be printed by name, but are neither listed nor searched. */
@@ -27,12 +30,12 @@ export function docsCommand(): Command {
     .description("print a page of the manual, list the pages, or search them")
     .argument(
       "[page]",
-      "such as cli or changelog, or a link such as docs/reference/cli.md#exit-codes",
+      "such as cli or changelog, an alarm's name, or a link such as docs/reference/cli.md#exit-codes",
     )
     .argument("[section]", "only this section, such as exit-codes")
     .option(
       "--search <word>",
-      "list the sections with this phrase, or else with all its words; name a page to search only there",
+      "list the sections with this phrase or all its words; name a page to search only there",
     )
     .action((page: string | undefined, section: string | undefined, { search }: Options) => {
       if (search !== undefined) return print(searchManual(search, page));
@@ -75,17 +78,33 @@ export function readManual(link: string, named?: string): string {
 function locate(link: string, named?: string): [page: string, section: string | undefined] {
   const [path = "", section = named] = link.split("#");
   const name = nameOf(path);
+  const alarm = findFile(name) || FORMER_PAGES.has(name) ? undefined : alarmOf(name);
+  if (alarm) return ["alarms", alarm];
   const moved = FORMER_PAGES.get(`${name}#${section}`);
   const [page = name, start] = (moved ?? FORMER_PAGES.get(name))?.split("#") ?? [];
   return [page, moved ? start : (section ?? start)];
 }
 
-function fileOf(page: string): string {
-  const file = filesOf([...Object.values(GROUPS).flat(), ...UNLISTED]).find(
+/** The section of an alarm. In CloudWatch, its name begins with those of the deployment and the function. */
+function alarmOf(name: string): string | undefined {
+  return headingsOf(textOf("alarms.md"))
+    .map(({ anchor }) => anchor)
+    .sort((a, b) => b.length - a.length)
+    .find((anchor) => `-${name}`.endsWith(`-${anchor}`));
+}
+
+function findFile(page: string): string | undefined {
+  return filesOf([...Object.values(GROUPS).flat(), ...UNLISTED]).find(
     (each) => nameOf(each) === page,
   );
-  if (!file) throw new UserError(`there is no page ${page}: drover docs lists them`);
-  return file;
+}
+
+function fileOf(page: string): string {
+  const file = findFile(page);
+  if (file) return file;
+  throw new UserError(
+    `there is no page ${page}: drover docs lists them, or try drover docs --search ${quoted(page)}`,
+  );
 }
 
 /** A heading that repeats gets a number, as on GitHub: `added`, `added-1`. */
@@ -107,19 +126,27 @@ function headingsOf(text: string): { level: number; anchor: string; index: numbe
 const EXCERPT_CONTEXT_CHARACTERS = 50;
 
 /**
- * Lists the sections that contain the phrase, each with the command that prints it and an excerpt around the first
- * match. If no section contains the phrase, lists the sections that contain all of its words. Sections with a match in
- * their heading come first.
+ * Lists the sections that contain the phrase or all of its words, each with the command that prints it and an excerpt.
  */
 function searchManual(query: string, page: string | undefined): string {
   const phrase = query.trim().replace(/\s+/g, " ");
   if (!phrase) throw new UserError("--search needs a word");
-  const files = page ? [fileOf(locate(page)[0])] : filesOf(Object.values(GROUPS).flat());
+  const files = page
+    ? [fileOf(locate(page)[0])]
+    : filesOf(
+        Object.values(GROUPS)
+          .flat()
+          .filter((each) => each !== CHANGELOG),
+      );
   const sections = files.flatMap(sectionsOf);
   const literal = (text: string) => text.replace(/\W/g, "\\$&");
   // Whole words, or "CA" would match "can".
   const words = phrase.split(" ").map((word) => `(?<!\\w)${literal(word)}(s|e?d|ing)?(?!\\w)`);
-  const found = matchAll(sections, [literal(phrase)]) || matchAll(sections, words);
+  const found = listMatches(
+    sections,
+    new RegExp(literal(phrase), "i"),
+    words.map((word) => new RegExp(word, "i")),
+  );
   if (!found) throw new UserError(`${page ?? "the manual"} does not have "${query}"`);
   return found;
 }
@@ -127,6 +154,9 @@ function searchManual(query: string, page: string | undefined): string {
 interface Section {
   readonly command: string;
   readonly title: string;
+  /** The first cells of its table, if the section is on the troubleshooting page. */
+  readonly symptoms: readonly string[];
+  readonly isAlarm: boolean;
   /** The section's title and text on one line, without link targets. */
   readonly prose: string;
 }
@@ -141,26 +171,43 @@ function sectionsOf(file: string): Section[] {
     return {
       command: `drover docs ${nameOf(file)}${level > 1 ? ` ${anchor}` : ""}`,
       title: section.split("\n", 1).join(),
+      symptoms: nameOf(file) === "troubleshooting" ? (section.match(/(?<=^\| )[^|]+/gm) ?? []) : [],
+      isAlarm: nameOf(file) === "alarms",
       prose: section.replace(/\s+/g, " "),
     };
   });
 }
 
-/** Lists the sections that match all these regular expressions. */
-function matchAll(sections: readonly Section[], sources: readonly string[]): string {
-  const patterns = sources.map((source) => new RegExp(source, "i"));
-  const rank = ({ title }: Section) => patterns.filter((pattern) => pattern.test(title)).length;
+/** A symptom ranks first, then a heading, then the exact phrase, and then an alarm. */
+function listMatches(
+  sections: readonly Section[],
+  phrase: RegExp,
+  words: readonly RegExp[],
+): string {
+  const matches = (text: string): boolean =>
+    phrase.test(text) || words.every((word) => word.test(text));
+  const rank = ({ symptoms, title, prose, isAlarm }: Section): number =>
+    [
+      symptoms.some(matches),
+      matches(title),
+      phrase.test(prose),
+      words.some((word) => word.test(title)),
+      isAlarm,
+    ].reduce((sum, holds) => 2 * sum + Number(holds), 0);
+  const excerptOf = (prose: string): string => {
+    const { index = 0, 0: match = "" } = phrase.exec(prose) ?? words[0]?.exec(prose) ?? {};
+    return prose.slice(
+      Math.max(0, index - EXCERPT_CONTEXT_CHARACTERS),
+      index + match.length + EXCERPT_CONTEXT_CHARACTERS,
+    );
+  };
   return sections
-    .filter(({ prose }) => patterns.every((pattern) => pattern.test(prose)))
+    .filter(({ prose }) => matches(prose))
     .sort((a, b) => rank(b) - rank(a))
-    .map(({ command, prose }) => {
-      const { index = 0, 0: match = "" } = patterns[0]?.exec(prose) ?? {};
-      const excerpt = prose.slice(
-        Math.max(0, index - EXCERPT_CONTEXT_CHARACTERS),
-        index + match.length + EXCERPT_CONTEXT_CHARACTERS,
-      );
-      return `${command}\n  ${excerpt.trim()}`;
-    })
+    .map(
+      ({ command, symptoms, prose }) =>
+        `${command}\n  ${(symptoms.find(matches) ?? excerptOf(prose)).trim()}`,
+    )
     .join("\n");
 }
 

@@ -1,7 +1,13 @@
 import { setTimeout as sleep } from "node:timers/promises";
+import { EC2Client } from "@aws-sdk/client-ec2";
 import { Command } from "commander";
-import { UserError } from "../../views/errors.ts";
+import { createInstanceReader } from "../../core/clients/aws/ec2.ts";
+import { InstanceId } from "../../core/contracts/ids.ts";
+import { explain, UserError } from "../../views/errors.ts";
+import { instanceIdOf } from "../../views/node-names.ts";
+import { answered, ask } from "../../views/sources/answer.ts";
 import { type Journal, openJournals } from "../../views/sources/journals.ts";
+import type { TableConnection } from "../../views/sources/table.ts";
 import {
   configOption,
   type DeploymentOptions,
@@ -21,7 +27,7 @@ export function historyCommand(): Command {
     .description("show what Drover saw and did about a node or a rotation")
     .argument(
       "<name>",
-      "an instance id such as i-0123456789abcdef0, the name of an external node or of a rotation, or the word capacity or first-start",
+      "an instance id such as i-0123456789abcdef0, Nomad's id of a node, the name of an external node or of a rotation, or the word capacity or first-start",
     )
     .addOption(configOption())
     .addOption(tableOption())
@@ -31,15 +37,30 @@ export function historyCommand(): Command {
     .action(history);
 }
 
-async function history(name: string, options: Options): Promise<void> {
+async function history(given: string, options: Options): Promise<void> {
   const connection = await (await findDeployment(options, "read")).table();
+  const name = await journalNameOf(given, connection);
   const hasEntries = await follow(openJournals(connection, name), options, () =>
     printError(`there is no history of ${name} yet: waiting for its first entry`),
   );
   if (hasEntries) return;
-  throw new UserError(
-    `there is no history of ${name}: check the name, and that --config names the right deployment (old entries are deleted)`,
-  );
+  const id = InstanceId.safeParse(name).data;
+  const instance = id && answered(await ask(() => createInstanceReader(new EC2Client({}))(id)));
+  const why = instance?.group
+    ? `it is an instance of ${instance.group}, and Drover has had nothing to do about it`
+    : "check the name, and that --config names the right deployment";
+  throw new UserError(`there is no history of ${name}: ${why} (old entries are deleted)`);
+}
+
+/** Resolves Nomad's id of a node, whole or short, to its instance. A name that has a journal of its own stays. */
+async function journalNameOf(name: string, connection: TableConnection): Promise<string> {
+  if (!/^[\da-f]{8}(-[\da-f-]*)?$/.test(name)) return name;
+  const pages = await Promise.all(openJournals(connection, name).map((journal) => journal.read()));
+  if (pages.flat().length > 0) return name;
+  return instanceIdOf(name, process.env, async () => connection).catch((error: Error) => {
+    printError(explain(error));
+    return name;
+  });
 }
 
 const POLL_MILLISECONDS = 1_000;

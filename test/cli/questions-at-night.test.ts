@@ -1,0 +1,50 @@
+// What somebody on call types leads to the answer.
+import { expect, it, onTestFinished } from "vitest";
+import { ID, record, startCliWorld } from "../helpers/cli.ts";
+import { drover } from "./in-process.ts";
+
+it.each([
+  ["stop drover", "drover mode pause"],
+  ["no leader", "servers-without-leader"],
+  ["disk full", "# A full disk"],
+  ["token expired", "drover rotations"],
+  ["Terminating:Wait", "the mode, then `drover history"],
+  ["stop a roll", "stop-run"],
+  ["database down", "After a crash"],
+  ["uncordon", "release-nodes"],
+  ["job pending", "drover status --jobs"],
+  ["why was instance terminated", "`drover history INSTANCE`, and the group's scaling activities"],
+])("one of the first three hits for %j has the answer", async (question, answer) => {
+  const { stdout } = await drover(["docs", "--search", question]);
+  expect(stdout).not.toMatch(/^drover docs changelog/m);
+  let seen = "";
+  for (const command of stdout.match(/(?<=^drover )docs .*/gm).slice(0, 3))
+    seen += (await drover(command.split(" "))).stdout;
+  expect(seen).toContain(answer);
+});
+
+it.each([
+  ["pause", "drover mode pause"],
+  ["docs service-down", "no healthy replica"],
+  ["docs shop-sweep-service-down", "## service-down"],
+  ["docs service-errors", "## service-errors"],
+  ["docs uncordon", "drover docs --search uncordon"],
+])("drover %s says %j", async (command, answer) => {
+  const { stdout, stderr } = await drover(command.split(" "));
+  expect(stdout + stderr).toContain(answer);
+});
+
+it("drover history knows a healthy instance, also by Nomad's id of its node", async () => {
+  const world = await startCliWorld();
+  onTestFinished(() => world.stop());
+  world.cluster.addGroup({ name: "clients", instances: [ID], hooks: [] });
+  const nomadNodeId = "0a1b2c3d-1111-4222-8333-444455556666";
+  await world.remember(record(undefined, { nodeId: ID, nomadNodeId }));
+  for (const name of [ID, nomadNodeId, nomadNodeId.slice(0, 8)]) {
+    const { stderr } = await drover(["history", name], {
+      ...world.environment,
+      NOMAD_ADDR: undefined,
+    });
+    expect(stderr).toContain(`${ID}: it is an instance of clients`);
+  }
+});
