@@ -28,6 +28,15 @@ const BOTH_WAYS = existing([
   "test/scenarios/roll-unplaced-member.test.ts",
 ]);
 
+/** The quick tests that run the machines' scripts, which need GNU's tools. */
+const MACHINE_SCRIPTS = existing([
+  "test/infra/{export-journal,remove-images,report-disk,report-exit}.test.ts",
+  "test/security/planted-parameters.test.ts",
+]);
+const LEFT_OUT = process.platform === "linux" ? [] : MACHINE_SCRIPTS;
+if (LEFT_OUT.length > 0)
+  console.warn(`Left out, since the machines' scripts need Linux: ${LEFT_OUT.join(", ")}`);
+
 const IN_MEMORY = {
   setupFiles: ["test/cli/own-environment.ts", "test/helpers/property-seed.ts"],
   // The tests keep nothing in modules: loading those anew for each file would take a third of the time.
@@ -73,6 +82,7 @@ export default defineConfig({
         include: ["test/**/*.test.ts"],
         exclude: [
           ...SLOW,
+          ...LEFT_OUT,
           ...IN_A_PROCESS,
           ...existing(["test/e2e/*.test.ts", "test/e2e/{install,real}/**"]),
         ],

@@ -30,6 +30,9 @@ export function readPastTime(option: string, text: string, now = new Date()): Da
   return at;
 }
 
+/** Secrets Manager stores no longer value. */
+const MAX_TOKEN_LENGTH = 65_536;
+
 /**
  * Reads a Nomad token from a file, in any form that `findToken` reads.
  * @throws {UserError} unless the file has exactly one token. The message never quotes the file's content.
@@ -38,6 +41,10 @@ export function readTokenFile(path: string): string {
   const text = readTextFile(path).trim();
   if (!text) throw new UserError(`${path} is empty: write the token into it`);
   const token = findToken(text);
+  if (token && token.length > MAX_TOKEN_LENGTH)
+    throw new UserError(
+      `${path} holds no token: a secret has at most ${MAX_TOKEN_LENGTH} characters`,
+    );
   // Unlike other servers' tokens, Nomad's is one word. So an error message in the file is not taken for a token.
   if (token && /^[\w.-]+$/.test(token)) return token;
   throw new UserError(

@@ -1,6 +1,11 @@
 import { vpcRangeOf } from "../../../core/contracts/config/cidr.ts";
 import { nomadRegion } from "../../../core/contracts/config/cluster.ts";
-import { confirm, type Rules, refused, safe, warning } from "../change.ts";
+import type { Config } from "../../../core/contracts/config/index.ts";
+import {
+  suspendsZoneRebalancing,
+  ZONE_REBALANCING,
+} from "../../../core/contracts/config/zone-rebalancing.ts";
+import { confirm, type Effect, type Rules, refused, safe, warning } from "../change.ts";
 import { CONNECTION_RISK } from "./connections.ts";
 import {
   ADDED,
@@ -17,9 +22,6 @@ import { imageArchitectureWarning, isAsLarge, MACHINES } from "./machines.ts";
 import { PATCHING } from "./policies.ts";
 import { datacenter } from "./pools.ts";
 
-const ZONE_ADDED = confirm(
-  "Auto Scaling balances the zones: it replaces some instances by itself, with forced drains, and their local data is lost.",
-);
 export const NEW_CLUSTER =
   "Deploy a second cluster under another name, move the jobs, and destroy this one.";
 const NEW_NETWORK = refused(
@@ -42,10 +44,10 @@ export const CLUSTER: Rules = {
   ...each("vpc.availabilityZones vpc.privateSubnetIds", ({ from, to, after }) =>
     dropped(from, to) && (after.cluster || after.platform?.storage)
       ? confirm(
-          `Machines and volumes can no longer use ${dropped(from, to)}: Auto Scaling replaces the instances there with forced drains.`,
+          `Machines and volumes can no longer use ${dropped(from, to)}: Auto Scaling replaces the instances there with forced drains.${rebalancingExceptions(after)}`,
         )
       : after.cluster
-        ? ZONE_ADDED
+        ? zoneAdded(after)
         : dropped(from, to)
           ? CONNECTION_RISK
           : IN_PLACE,
@@ -60,9 +62,9 @@ export const CLUSTER: Rules = {
     vpcRangeOf(String(from)) === to
       ? safe("The VPC has this range already. Its security groups are corrected.")
       : NEW_NETWORK,
-  "cluster.network.zones": ({ from, to }) =>
+  "cluster.network.zones": ({ from, to, after }) =>
     String(to).startsWith(String(from))
-      ? ZONE_ADDED
+      ? zoneAdded(after)
       : refused(
           `Subnets and routes would be deleted under running machines. Zones can only be added, at the end. ${NEW_CLUSTER}`,
         ),
@@ -165,3 +167,18 @@ export const CLUSTER: Rules = {
   "cluster.terminationProtection": ({ to }) =>
     to ? IN_PLACE : warning("The stacks can be deleted by accident."),
 };
+
+function zoneAdded(config: Config): Effect {
+  return confirm(
+    `Auto Scaling balances the zones: it replaces some instances by itself, with forced drains, and their local data is lost.${rebalancingExceptions(config)}`,
+  );
+}
+
+/** A sentence about the pools whose instances stay in their zones, if there are any. */
+function rebalancingExceptions(config: Config): string {
+  const names = config.groups
+    .filter((group) => suspendsZoneRebalancing(config, group))
+    .map(({ name }) => name);
+  if (names.length === 0) return "";
+  return ` It does not in ${names.join(", ")}, where Drover suspends ${ZONE_REBALANCING}. Move those nodes with: drover run replace-nodes INSTANCE --reason TEXT`;
+}

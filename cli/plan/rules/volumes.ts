@@ -159,7 +159,11 @@ function judgeBackups(old: Volume, volume: Volume, { after }: Comparison): Effec
   return [
     days > 0 &&
       hours !== oldHours &&
-      (hours > oldHours ? warning : safe)(`${name} is backed up every ${hours} h.`),
+      (hours < oldHours && after.cluster?.backup.vaultLock
+        ? warning(
+            `${name} is backed up every ${hours} h. The lock keeps each of these backups, and its cost, for ${days} days.`,
+          )
+        : (hours > oldHours ? warning : safe)(`${name} is backed up every ${hours} h.`)),
     days < oldDays &&
       warning(
         days ? `New backups of ${name} expire after ${days} days.` : `${name} gets no backups.`,

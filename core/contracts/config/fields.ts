@@ -1,17 +1,22 @@
 import * as z from "zod";
 import { UNIT_NAME } from "../names.ts";
 
+const MAX_ARN_LENGTH = 2_048;
+
 /** An ARN of one service. */
 export const Arn = (service: string) =>
-  z.string().regex(new RegExp(`^arn:aws[a-z-]*:${service}:`), {
-    error: ({ input }) =>
-      /^arn:[^:]+:sts::\d+:assumed-role\//.test(String(input))
-        ? "is a session, not a role: write arn:aws:iam::ACCOUNT:role/NAME, as aws iam get-role --role-name NAME prints it"
-        : `must be an ARN of ${service}`,
-  });
+  z
+    .string()
+    .max(MAX_ARN_LENGTH)
+    .regex(new RegExp(`^arn:aws[a-z-]*:${service}:`), {
+      error: ({ input }) =>
+        /^arn:[^:]+:sts::\d+:assumed-role\//.test(String(input))
+          ? "is a session, not a role: write arn:aws:iam::ACCOUNT:role/NAME, as aws iam get-role --role-name NAME prints it"
+          : `must be an ARN of ${service}`,
+    });
 
-/** A non-empty string. */
-export const Text = z.string().min(1);
+/** A name or a path. The longest of them is a path on Linux. */
+export const Text = z.string().min(1).max(4_096);
 
 /** An SNS topic that can receive alarms and Drover's notifications. */
 export const TopicArn = Arn("sns").refine((arn) => !arn.endsWith(".fifo"), {
@@ -41,7 +46,7 @@ export const UnitName = z
 export const Groups = z.array(Text).min(1);
 
 /** Name or ARN of a secret in Secrets Manager. */
-export const SecretName = z.string().min(1);
+export const SecretName = z.string().min(1).max(MAX_ARN_LENGTH);
 
 /** The address of a server, for example `https://nomad.example.internal:4646`. */
 export const Address = z
@@ -50,6 +55,7 @@ export const Address = z
     error: "must be a URL such as https://nomad.example.internal:4646",
     abort: true,
   })
+  .max(4_096)
   // The address is quoted in error texts and logs.
   .refine((address) => !new URL(address).username && !new URL(address).password, {
     error: "must hold no user name or password: store secrets in Secrets Manager",

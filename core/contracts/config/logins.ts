@@ -1,5 +1,5 @@
 import * as z from "zod";
-import { SecretName, seconds } from "./fields.ts";
+import { SecretName, seconds, Text } from "./fields.ts";
 import { alsoGrants, HostVolumeName } from "./host-volumes.ts";
 
 /** Nomad's selectors quote the name in backticks. A `*` is rejected because its author would expect a pattern match. */
@@ -21,16 +21,16 @@ const Ca = z
   .optional()
   .describe("The issuer's CA in PEM, unless it is a public one.");
 
-const Claim = z.string().min(1);
+const Claim = Text;
 
 const Oidc = z.strictObject({
   issuer: Issuer.describe("The provider's issuer URL, exactly as its tokens have it."),
-  clientId: z.string().min(1).describe("The id of the application that you have registered there."),
+  clientId: Text.describe("The id of the application that you have registered there."),
   clientSecretName: SecretName.describe(
     "Name or full ARN of the secret with its client secret, as text.",
   ),
   scopes: z
-    .array(z.string().min(1))
+    .array(Text)
     .default(["email", "groups"])
     .describe(
       "Scopes to request besides `openid`. They must provide `userClaim` and `groupsClaim`.",

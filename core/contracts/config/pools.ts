@@ -1,5 +1,5 @@
 import * as z from "zod";
-import { AccountId, ParameterPath, PolicyArn, seconds, withAliases } from "./fields.ts";
+import { AccountId, ParameterPath, PolicyArn, seconds, Text, withAliases } from "./fields.ts";
 import { Group, JoinPolicy } from "./groups.ts";
 import { DEFAULT_SETUP_SECONDS, Setup } from "./setup.ts";
 import { keptVolumesOf, Volumes, volumesAtRisk } from "./volumes.ts";
@@ -121,7 +121,7 @@ const Fields = z.strictObject({
   hostNetworks: HostNetworks.optional().describe(
     "The [host networks](../tasks/bring-your-jobs.md#host-networks) that the ports of jobs name, each with its address: `{private: vpc, local: loopback}`.",
   ),
-  nodeClass: z.string().min(1).optional().describe("Nomad's `node_class` of the clients."),
+  nodeClass: Text.optional().describe("Nomad's `node_class` of the clients."),
   meta: Meta.optional().describe(
     "Nomad's `meta` of the clients, for [the constraints of jobs](../tasks/bring-your-jobs.md#node-meta): `{tier: web}`.",
   ),

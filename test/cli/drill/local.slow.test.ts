@@ -39,10 +39,11 @@ it("after Ctrl-C before the fault, a drill says that it has caused none", async 
 });
 
 outsideGate(() => {
-  it("verify says that its containers are simulated", async () => {
+  it("verify passes, and says what is simulated and what is left out", async () => {
     expect(await drover(["verify"], environment)).toMatchObject({
+      code: 0,
       stdout: expect.stringMatching(/^ok +Consul name/m),
-      stderr: expect.stringContaining("are simulated"),
+      stderr: expect.stringMatching(/are simulated.*"secret" is left out/s),
     });
   });
 

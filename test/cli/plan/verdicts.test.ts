@@ -286,3 +286,20 @@ it.each([
     );
   },
 );
+
+it.each([
+  [undefined, "safe"],
+  ["governance", "warning"],
+  ["compliance", "warning"],
+])("more frequent backups under the lock %s: %s", (lock, verdict) => {
+  const every = (backupHours) =>
+    shop(set({ ...withKept({}, { backupHours }), "cluster.backup.vaultLock": lock }));
+  expect(compare(every(12), every(1)).verdict).toBe(verdict);
+});
+
+it("a new zone names the pools that Auto Scaling does not rebalance", () => {
+  const inZones = (...zones) =>
+    shop(set({ "cluster.network.zones": zones, "cluster.pools.default.capacity": {} }));
+  const [{ effect }] = compare(inZones("a", "b"), inZones("a", "b", "c")).changes;
+  expect(effect).toContain("not in shop-default, where Drover suspends");
+});
