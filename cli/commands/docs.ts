@@ -103,7 +103,7 @@ function fileOf(page: string): string {
   const file = findFile(page);
   if (file) return file;
   throw new UserError(
-    `there is no page ${page}: drover docs lists them, or try drover docs --search ${quoted(page)}`,
+    `there is no page ${page}: drover docs lists them, and --search ${quoted(page)} searches them`,
   );
 }
 

@@ -28,7 +28,7 @@ it.each([
   ["docs service-down", "no healthy replica"],
   ["docs shop-sweep-service-down", "## service-down"],
   ["docs service-errors", "## service-errors"],
-  ["docs uncordon", "drover docs --search uncordon"],
+  ["docs uncordon", "--search uncordon"],
 ])("drover %s says %j", async (command, answer) => {
   const { stdout, stderr } = await drover(command.split(" "));
   expect(stdout + stderr).toContain(answer);

@@ -58,7 +58,9 @@ const PROBLEMS = new Map<string, string | undefined>();
 /** None if the action fits one resource. The CDK merges statements, so it need not fit all. */
 async function problemsOf(statement: Statement, action: string) {
   const problems: string[] = [];
-  for (const pattern of resourcesOf(statement).map(String)) {
+  for (const written of resourcesOf(statement).map(String)) {
+    // AWS's public parameters have no account, and the evaluator knows parameters only with one.
+    const pattern = written.replace("::parameter/aws/", `:${config.account}:parameter/aws/`);
     const key = JSON.stringify([action, pattern, statement.Condition]);
     if (!PROBLEMS.has(key)) PROBLEMS.set(key, await problemOf(statement, action, pattern));
     const problem = PROBLEMS.get(key);
