@@ -10,9 +10,9 @@ import {
 import { PRODUCTS, TITLES } from "../core/contracts/stored/snapshots.ts";
 import { CODES, type SweepReport } from "../core/contracts/stored/table.ts";
 import { counted } from "../core/contracts/util/text.ts";
-import { formatTime, secondsBetween } from "../core/contracts/util/time.ts";
 import { distinctVersions } from "../core/contracts/versions.ts";
 import { fromStored } from "../core/engine/stored.ts";
+import { describeLostQuorum, describeStaleHealth } from "../core/servers/outage.ts";
 import type { TableConnection } from "./sources/table.ts";
 
 /**
@@ -29,30 +29,10 @@ export async function readServerHealth({
   return Item && fromStored(ServerHealth, Item);
 }
 
-/** If the stored health is older than this, three checks were missed. */
-const STALE_SECONDS = 210;
-
-/** A message if the last check is too old to describe the servers now; otherwise undefined. */
-export function describeStaleHealth({ at }: ServerHealth, now: Date): string | undefined {
-  if (secondsBetween(at, now) <= STALE_SECONDS) return undefined;
-  return `drain-server has not checked the servers since ${formatTime(at)}`;
-}
-
 /** All that is wrong with a server: first with its machine, then with its agents. */
 export function problemsOf({ problem, agents }: ServerHealth["servers"][number]): string[] {
   const all = [problem, ...PRODUCTS.map((product) => agents[product].problem)];
   return [...new Set(all.filter((each) => each !== undefined))];
-}
-
-/** A message if so few servers with data are left that they can never elect a leader; otherwise undefined. */
-export function describeLostQuorum({
-  servers,
-  products,
-  wanted,
-}: ServerHealth): string | undefined {
-  const { length } = servers.filter(({ hasData }) => hasData);
-  if (length === 0 || length > wanted / 2 || !products.some(({ why }) => why)) return undefined;
-  return `${wanted - length} of ${wanted} servers are terminated, so the quorum is lost for good`;
 }
 
 /** A sentence for each product without a leader, and for each server in service that has a problem. */
@@ -98,9 +78,6 @@ export function startTitle(start: FirstStartItem | undefined): string {
 export type Peers = NonNullable<SweepReport["servers"]>;
 
 export const KINDS = ["nomad", "consul", "vault"] as const satisfies ServerKind[];
-
-/** The errors of servers that are reachable, but have no leader. */
-export const NO_LEADER = /no cluster leader|active cluster node not found/i;
 
 export function quorumOf(peers: Peers): {
   readonly text: string;

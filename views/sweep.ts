@@ -1,3 +1,4 @@
+import { PRODUCTS } from "../core/contracts/stored/snapshots.ts";
 import type { SweepReport } from "../core/contracts/stored/table.ts";
 import { counted } from "../core/contracts/util/text.ts";
 import { secondsBetween } from "../core/contracts/util/time.ts";
@@ -16,7 +17,15 @@ export function describeOverdueSweep({ at }: SweepReport, now: Date): string | u
 export function sweepProblems(report: SweepReport, now: Date): string[] {
   const overdue = describeOverdueSweep(report, now);
   if (overdue) return [overdue];
-  return report.unread.map(({ source, why }) => `Drover's request for ${source} failed: ${why}`);
+  // A server's requests fail for one reason, while AWS may deny each for another.
+  const bySystem = Map.groupBy(
+    report.unread,
+    (each) => PRODUCTS.find((product) => product === each.system) ?? each,
+  );
+  return [...bySystem.values()].map(([first, ...others]) => {
+    const more = others.length > 0 ? ` and ${counted(others.length, "other")}` : "";
+    return `Drover's request for ${first?.source}${more} failed: ${first?.why}`;
+  });
 }
 
 /** How many of the instances in service are watched; undefined if the last sweep is out of date, or could not count them. */

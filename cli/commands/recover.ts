@@ -8,8 +8,9 @@ import { RAFT_PEER, recoverDocument, SERVERS_TAG } from "../../core/contracts/na
 import type { ServerHealth } from "../../core/contracts/stored/server-health.ts";
 import { type Product, TITLES } from "../../core/contracts/stored/snapshots.ts";
 import { listed, oneLine } from "../../core/contracts/util/text.ts";
+import { describeStaleHealth } from "../../core/servers/outage.ts";
 import { UserError } from "../../views/errors.ts";
-import { describeStaleHealth, readServerHealth } from "../../views/servers.ts";
+import { readServerHealth } from "../../views/servers.ts";
 import type { TableConnection } from "../../views/sources/table.ts";
 import { configOption, findConfigured, tableOption } from "../deployment.ts";
 import { print } from "../output.ts";

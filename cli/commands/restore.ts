@@ -18,9 +18,10 @@ import {
 } from "../../core/contracts/stored/snapshots.ts";
 import { addSeconds, formatTime, secondsBetween } from "../../core/contracts/util/time.ts";
 import { readVersionsTag, restoreVersionRefusal } from "../../core/contracts/versions.ts";
+import { describeLostQuorum } from "../../core/servers/outage.ts";
 import { isPortError, UserError } from "../../views/errors.ts";
 import { formatDuration } from "../../views/format.ts";
-import { describeLostQuorum, readServerHealth } from "../../views/servers.ts";
+import { readServerHealth } from "../../views/servers.ts";
 import { firstStartJournal } from "../../views/sources/journals.ts";
 import type { TableConnection } from "../../views/sources/table.ts";
 import { withLease } from "../deploy/lease.ts";

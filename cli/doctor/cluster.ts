@@ -5,14 +5,10 @@ import { isInService, isLaunching, lifecycleOf } from "../../core/contracts/life
 import type { FirstStartItem } from "../../core/contracts/stored/first-start.ts";
 import { TITLES } from "../../core/contracts/stored/snapshots.ts";
 import { CODES } from "../../core/contracts/stored/table.ts";
+import { describeLostQuorum, describeStaleHealth } from "../../core/servers/outage.ts";
 import { archivesOf, softwareParameters } from "../../infra/machines/software.ts";
 import { errorsOf } from "../../views/problems/problem.ts";
-import {
-  describeLostQuorum,
-  describeStaleHealth,
-  problemsOf,
-  readServerHealth,
-} from "../../views/servers.ts";
+import { problemsOf, readServerHealth } from "../../views/servers.ts";
 import { readFirstStart, readRecords, type TableConnection } from "../../views/sources/table.ts";
 import { readParameter } from "../commands/software.ts";
 import { withConfig } from "../deployment.ts";

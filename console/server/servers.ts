@@ -4,11 +4,10 @@ import { InstanceId } from "../../core/contracts/ids.ts";
 import type { ServerHealth } from "../../core/contracts/stored/server-health.ts";
 import { TITLES } from "../../core/contracts/stored/snapshots.ts";
 import { statusOf } from "../../core/nodes/status.ts";
+import { describeStaleHealth, NO_LEADER } from "../../core/servers/outage.ts";
 import {
-  describeStaleHealth,
   describeVersions,
   KINDS,
-  NO_LEADER,
   type Peers,
   quorumOf,
   readServerHealth,

@@ -9,7 +9,7 @@ import type { GroupName, NodeId } from "../contracts/ids.ts";
 import { InstanceId } from "../contracts/ids.ts";
 import type { Lifecycle } from "../contracts/lifecycle.ts";
 import { type FlowName, METRICS, type MetricName } from "../contracts/names.ts";
-import { CODES, type Withheld } from "../contracts/stored/table.ts";
+import { CODES, CODES, type Withheld } from "../contracts/stored/table.ts";
 import { redact } from "../contracts/util/text.ts";
 import { addSeconds, earlier, later, secondsBetween } from "../contracts/util/time.ts";
 import { hasKeptData, policyForNode } from "../data/task-group.ts";
@@ -28,7 +28,7 @@ import {
 import { reserving } from "../engine/ports/deadline.ts";
 import { type JournalEntry, PortError } from "../engine/ports/index.ts";
 import type { HookIntent, Intent, NodeRecord, Outcome } from "./record.ts";
-import { forgetHeldBack, noteGivenUp, noteHeldBack } from "./state.ts";
+import { forgetHeldBack, noteFailedCall, noteGivenUp, noteHeldBack } from "./state.ts";
 
 /** One run of a flow's steps for a node, with its record, cached reads and journal. Each flow's subclass adds its own state. */
 export class Pass extends WorkPass<NodeRecord> implements Subject {
@@ -395,6 +395,7 @@ async function handleFailure(error: PortError, step: Step, pass: Pass): Promise<
     return next;
   }
   if (isRefused && pass.pastDeadline) throw error;
+  noteFailedCall(pass, error);
   return waitFor(FAILED_CALL, retrySeconds(pass), error.message);
 }
 

@@ -1,5 +1,6 @@
 import type { NomadNodeId } from "../contracts/ids.ts";
 import { earlier } from "../contracts/util/time.ts";
+import { ActionDenied, type PortError } from "../engine/ports/index.ts";
 import { shortId } from "./harm.ts";
 import { type RecordHolder, type Writer, writeProgress } from "./progress.ts";
 import type { Progress } from "./record.ts";
@@ -34,6 +35,12 @@ export function noteSlot(pass: RecordHolder, pool: string, takenAt?: Date): void
 
 export function forgetSlot(pass: RecordHolder): void {
   write(pass, { slot: undefined });
+}
+
+/** Lets the sweep name a denied action for which the operation waits. */
+export function noteFailedCall(pass: RecordHolder, error: PortError): void {
+  const deniedAction = error instanceof ActionDenied ? error.action : undefined;
+  if (deniedAction !== pass.record.deniedAction) pass.record = { ...pass.record, deniedAction };
 }
 
 export function noteGivenUp(pass: RecordHolder, why: string): void {

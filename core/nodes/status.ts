@@ -33,6 +33,8 @@ export interface NodeStatus extends DrainStatus, Effects, HandoverStatus, Health
   readonly awaitsSlot: boolean;
   /** The machine no longer exists. */
   readonly isGone: boolean;
+  /** The IAM action whose denial holds the operation up. */
+  readonly deniedAction: string | undefined;
   /** Observe mode has skipped an action. */
   readonly wasHeldBack: boolean;
   /** How the latest request has ended, if the operation continues for other intents. */
@@ -148,6 +150,7 @@ export function statusOf(record: NodeItem): NodeStatus {
     holdsSlot: slot?.takenAt !== undefined,
     awaitsSlot: slot !== undefined && slot.takenAt === undefined,
     isGone: goneAt !== undefined,
+    deniedAction: record.waiting?.code === CODES.failedCall ? record.deniedAction : undefined,
     wasHeldBack: Boolean(would?.length),
     concluded,
     milestones: milestonesOf(record),

@@ -14,6 +14,7 @@ import type { Versions } from "../contracts/versions.ts";
 import { PortError } from "../engine/ports/index.ts";
 import { ifUnreadable } from "../engine/stored.ts";
 import type { NodeRecord } from "../nodes/record.ts";
+import { OUTAGES, type Outage } from "./outage.ts";
 
 /** An instance of the servers' Auto Scaling group that EC2 has not terminated. */
 export interface Server extends GroupMember {
@@ -33,6 +34,14 @@ export interface Raft {
   readonly agent: ServerAgent;
 }
 
+/** Why a product's raft cluster can't be read. */
+interface ReadError {
+  readonly product: Product;
+  readonly why: string;
+  /** Missing if an agent works, and only Drover's request has failed. */
+  readonly outage?: Outage;
+}
+
 /** The servers as Auto Scaling, EC2, their own agents and the three leaders see them at one moment. */
 export interface Quorum {
   /** The desired number of servers. 0 while their stack is being deleted. */
@@ -44,7 +53,7 @@ export interface Quorum {
   readonly servers: readonly Server[];
   readonly rafts: readonly Raft[];
   /** Why a product is missing from `rafts`. */
-  readonly readErrors: Readonly<Partial<Record<Product, string>>>;
+  readonly readErrors: Readonly<Partial<Record<Product, ReadError>>>;
   /** The first reason in `readErrors`. */
   readonly unread: string | undefined;
 }
@@ -67,16 +76,15 @@ export async function readQuorum(
   const found = await Promise.all(members.map((each) => readServer(each, inventory, ports)));
   const servers = found.flat();
   const read = await Promise.all(PRODUCTS.map((product) => readRaft(product, servers, ports)));
+  const errors = read.filter((each) => "why" in each);
   return {
     wanted: Math.min(desiredCapacity, config.cluster?.servers.count ?? desiredCapacity),
     launches: versions,
     members,
     servers,
-    rafts: read.filter((each) => typeof each !== "string"),
-    readErrors: Object.fromEntries(
-      read.flatMap((each, index) => (typeof each === "string" ? [[PRODUCTS[index], each]] : [])),
-    ),
-    unread: read.find((each) => typeof each === "string"),
+    rafts: read.filter((each) => "peers" in each),
+    readErrors: Object.fromEntries(errors.map((each) => [each.product, each])),
+    unread: errors[0]?.why,
   };
 }
 
@@ -115,12 +123,12 @@ async function readRaft(
   product: Product,
   servers: readonly Server[],
   ports: Ports,
-): Promise<Raft | string> {
+): Promise<Raft | ReadError> {
   const working = trusted(servers).filter(({ agents }) => agents[product] === "works");
   const addresses = working
     .toSorted((a, b) => Number(isTerminating(a)) - Number(isTerminating(b)))
     .flatMap(({ address }) => address ?? []);
-  let why = `${TITLES[product]} has no leader`;
+  let why: string | undefined;
   for (const address of addresses.slice(0, MAX_SERVERS_QUERIED)) {
     const agent = ports.servers.agent(product, address);
     try {
@@ -130,7 +138,27 @@ async function readRaft(
       why = `${TITLES[product]} does not list its raft peers: ${error.message}`;
     }
   }
-  return why;
+  if (why) return { product, why };
+  const outage = await readOutage(product, trusted(servers), ports);
+  return { product, outage, why: `${TITLES[product]} ${OUTAGES[outage]}` };
+}
+
+/** Why none of a product's agents works. */
+async function readOutage(
+  product: Product,
+  servers: readonly Server[],
+  ports: Ports,
+): Promise<Outage> {
+  if (servers.every(({ agents }) => agents[product] === "silent")) return "no-answer";
+  // A new server's Vault is sealed until it has joined.
+  const vaults = servers.filter(({ hasData }) => hasData && product === "vault");
+  const seals = await Promise.all(vaults.map((server) => hasSealedVault(server, ports)));
+  return seals.includes(true) ? "sealed" : "no-leader";
+}
+
+export async function hasSealedVault({ address, agents }: Server, ports: Ports): Promise<boolean> {
+  if (!address || agents.vault !== "waits") return false;
+  return !(await ports.servers.agent("vault", address).haMode());
 }
 
 /** The servers that hold data. If none does (first start, total loss), the new servers represent the cluster. */

@@ -27,7 +27,8 @@ export async function checkVersionsMayJoin(
     (product) =>
       wanted[product] && quorum.readErrors[product] && !servers.some((each) => each[product]),
   );
-  if (unreadable) return `the servers' versions can't be read: ${quorum.readErrors[unreadable]}`;
+  if (unreadable)
+    return `the servers' versions can't be read: ${quorum.readErrors[unreadable]?.why}`;
   const clients = [...(await readClientVersions(quorum))].flatMap(([product, versions = []]) =>
     versions.map((version) => ({ [product]: version })),
   );

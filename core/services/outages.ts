@@ -1,6 +1,7 @@
 import { jobName } from "../cluster/job-names.ts";
 import { jobKey } from "../cluster/services.ts";
 import type { Restart } from "../contracts/stored/capacity.ts";
+import { type Cause, OUTLIVED_SECONDS } from "../contracts/stored/causes.ts";
 import {
   faultsOf,
   hasFault,
@@ -53,6 +54,9 @@ export interface OutageReport {
   readonly why: string;
   readonly command?: string | undefined;
   readonly isOneOfMany?: true;
+  readonly cause?: Pick<Cause, "finding" | "subject" | "why"> | undefined;
+  /** The outage was reported before, and has outlived the cause that was quoted then. */
+  readonly isRepeated?: true;
   /** The clocks that change once the report has been sent, by `rowKey`. Undefined ends a clock. */
   readonly onceSent: ReadonlyMap<string, ShortService | undefined>;
 }
@@ -62,6 +66,8 @@ interface Tracked {
   readonly clock: ShortService;
   /** Undefined if the task group is no longer listed. */
   readonly row: ServiceRow | undefined;
+  readonly cause?: Cause;
+  readonly isRepeated?: true;
   /** What has to be reported, and the clock after that report. */
   readonly news?: { readonly kind: Lack | "recovered"; readonly next: ShortService | undefined };
 }
@@ -74,6 +80,7 @@ export function outagesOf(
   before: readonly ShortService[],
   list: ServiceList | undefined,
   now: Date,
+  causes: readonly Cause[] = [],
 ): Outages {
   if (!list) {
     const clocks = new Map(before.map((each) => [rowKey(each), postponed(each, now)]));
@@ -83,6 +90,7 @@ export function outagesOf(
   const known = new Map(before.map((each) => [rowKey(each), each]));
   const all = [...new Set([...known.keys(), ...list.services.filter(isShort).map(rowKey)])]
     .flatMap((key) => track(known.get(key), rows.get(key), list.at) ?? [])
+    .map((each) => withCause(each, each.row && causeFor(each.row, causes), list.at))
     .sort((a, b) => Number(!a.clock.down) - Number(!b.clock.down));
   const tracked = withoutPartialRecoveries(all.slice(0, MAX_REMEMBERED));
   const { ended = [], begun = [] } = Object.groupBy(
@@ -120,6 +128,12 @@ export function storedClocks({ shortServices = [], report }: SweepMemory): reado
     short: unreported(clock.short),
     down: clock.down && unreported(clock.down),
   }));
+}
+
+/** The cause that takes the place of a task group's own advice. */
+export function causeFor(row: ServiceRow, causes: readonly Cause[]): Cause | undefined {
+  if (!row.repair?.needsNode) return undefined;
+  return causes.find(({ taskGroups }) => taskGroups?.includes(rowKey(row)));
 }
 
 /** Since when the task group has been down, or else short of replicas. Undefined if it lacks none, or has no clock yet. */
@@ -172,7 +186,14 @@ function track(
   );
   const ref = known ?? row;
   const clock = ref &&
-    short && { namespace: ref.namespace, jobId: ref.jobId, group: ref.group, short, down };
+    short && {
+      namespace: ref.namespace,
+      jobId: ref.jobId,
+      group: ref.group,
+      short,
+      down,
+      ...(known?.causeSeenAt && { causeSeenAt: known.causeSeenAt }),
+    };
   if (isBack || (known?.short.reportedAt && !short))
     return { clock: known, row, news: { kind: "recovered", next: clock } };
   if (!clock) return undefined;
@@ -191,6 +212,27 @@ function track(
       };
   }
   return { clock, row };
+}
+
+/** Lets a report quote the cause, and repeats a report whose cause has ended without ending the outage. */
+function withCause(tracked: Tracked, cause: Cause | undefined, at: Date): Tracked {
+  const { clock, row, news } = tracked;
+  if (news) {
+    const isQuoted = cause && news.kind !== "recovered";
+    const next = news.next && { ...news.next, causeSeenAt: isQuoted ? at : undefined };
+    return { ...tracked, ...(isQuoted && { cause }), news: { ...news, next } };
+  }
+  if (!clock.causeSeenAt) return tracked;
+  if (cause) return { clock: { ...clock, causeSeenAt: at }, row };
+  const kind = clock.down?.reportedAt ? "down" : "short";
+  const persists = seenLacking(kind, row, at) && !row?.starting;
+  if (!persists || secondsBetween(clock.causeSeenAt, at) < OUTLIVED_SECONDS) return tracked;
+  return {
+    clock,
+    row,
+    isRepeated: true,
+    news: { kind, next: { ...clock, causeSeenAt: undefined } },
+  };
 }
 
 /** A job's outage is over only when nothing that was reported of the job still holds. Earlier recoveries are not reported. */
@@ -272,9 +314,9 @@ function reportsOf(due: readonly Tracked[], isOneOfMany: boolean): OutageReport[
 }
 
 function describe(
-  { clock, row, news }: Tracked,
+  { clock, row, news, cause, isRepeated }: Tracked,
   isOneOfMany: boolean,
-): Pick<OutageReport, "finding" | "why" | "command"> {
+): Pick<OutageReport, "finding" | "why" | "command" | "cause" | "isRepeated"> {
   const down = news?.kind === "down" || clock.down?.reportedAt ? clock.down : undefined;
   const { since, seenAt } = down ?? clock.short;
   const lack = down ? "down" : "short of replicas";
@@ -282,11 +324,14 @@ function describe(
     const why = `${jobName(clock)} was ${lack} from ${formatTime(since)} to ${formatTime(seenAt)}. Group ${clock.group}: ${describeEnd(row)}`;
     return { finding: "service-recovered", why: `${oneLine(why, 1_000)}.` };
   }
-  const cause = `${jobName(row)} has been ${lack}${row.crashLoop ? " again and again" : ""} since ${formatTime(since)}. Group ${row.group}: ${faultsOf(row)}`;
+  const advice = cause?.why ?? (!isOneOfMany && row.repair?.advice);
+  const symptom = `${jobName(row)} has been ${lack}${row.crashLoop ? " again and again" : ""} since ${formatTime(since)}. Group ${row.group}: ${faultsOf(row)}`;
   return {
     finding: down ? "service-down" : "service-degraded",
-    why: `${oneLine(cause, 1_000)}.${!isOneOfMany && row.repair ? ` ${row.repair.advice}` : ""}`,
-    command: row.repair?.command,
+    why: `${oneLine(symptom, 1_000)}.${isRepeated ? " The cause that was reported no longer explains it." : ""}${advice ? ` ${advice}` : ""}`,
+    command: (cause ?? row.repair)?.command,
+    ...(cause && { cause }),
+    ...(isRepeated && { isRepeated }),
   };
 }
 

@@ -29,8 +29,8 @@ export interface AlarmDestinations {
   readonly tellsOk?: boolean;
   /** Told of urgent alarms, and when they are over. */
   readonly urgentTopic?: ITopic;
-  /** Where docs/alarms.md is. */
-  readonly runbook: string;
+  /** Where docs/alarms.md is. @default the alarm names the command that shows its section */
+  readonly runbook?: string;
 }
 
 /** Creates the topic `<deployment>-alarms`, which sends the account's alarms to some addresses. */
@@ -105,7 +105,8 @@ export function addAlarm(
 ): void {
   const isUrgent = severityOf(heading) === "urgent";
   const run = commands.map((command) => `"${command}"`).join(" and ");
-  const alarmDescription = `${isUrgent ? "Urgent" : "Routine"}. ${means} Run ${run}. What to do: ${runbook}#${heading}`;
+  const manual = runbook ? `${runbook}#${heading}` : `drover docs alarms ${heading}`;
+  const alarmDescription = `${isUrgent ? "Urgent" : "Routine"}. ${means} Run ${run}. What to do: ${manual}`;
   const alarm = new Alarm(scope, id, { alarmName, alarmDescription, metric, ...limit });
   const topics = isUrgent && urgentTopic ? [topic, urgentTopic] : [topic];
   const actions = topics.map((each) => new SnsAction(each));

@@ -277,7 +277,7 @@ export function alarmChoice(scope: Construct, { name, alarms }: Config): AlarmCh
     "emails" in alarms
       ? alarmTopic(scope, name, alarms.emails)
       : Topic.fromTopicArn(scope, "AlarmTopic", alarms.topicArn);
-  const { urgentTopicArn, runbookUrl: runbook = "docs/alarms.md" } = alarms;
+  const { urgentTopicArn, runbookUrl: runbook } = alarms;
   const destinations = {
     topic,
     runbook,

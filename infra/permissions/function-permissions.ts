@@ -125,6 +125,7 @@ export const FUNCTION_PERMISSIONS: Readonly<
     may.combine(
       may.describe(
         "autoscaling:DescribeAutoScalingGroups",
+        "autoscaling:DescribeInstanceRefreshes",
         "autoscaling:DescribeLifecycleHooks",
         "autoscaling:DescribeScalingActivities",
         "autoscaling:DescribeWarmPool",
@@ -140,6 +141,8 @@ export const FUNCTION_PERMISSIONS: Readonly<
         { groups: config.groups.filter(({ keepTerminateHook }) => keepTerminateHook) },
         "autoscaling:PutLifecycleHook",
       ),
+      // It quotes the last error of a machine that does not join.
+      may.readConsoles(scope, config),
       expireFinalSnapshots(scope, config),
       hasKeptVolumes(config) ? may.describe("ec2:DescribeSnapshots") : may.NOTHING,
       may.surveyTable(table),

@@ -1,3 +1,4 @@
+import { orUnread } from "../../core/cluster/failed-calls.ts";
 import { isDownOrDisconnected } from "../../core/cluster/identity.ts";
 import type { Allocation, DrainStrategy, NomadNode } from "../../core/cluster/ports/cluster.ts";
 import { isRunning, isStoppedLast } from "../../core/cluster/services.ts";
@@ -47,7 +48,11 @@ export const awaitEmpty: DrainStep = {
     const { neverJoined, movingSince, drain } = pass.record.progress;
     if (!isIn(pass, "pending", "cordoned", "draining")) return next;
     if (neverJoined) advance(pass, { emptyAt: pass.now, arrivedAt: pass.now });
-    if (!node || (pass.instanceGone && !(drain ?? movingSince))) return next;
+    if (!node) return next;
+    if (pass.instanceGone && !(drain ?? movingSince)) {
+      if (await orUnread(pass, wasIdle(pass, node))) advance(pass, { emptyAt: pass.now });
+      return next;
+    }
     const isInstanceOff = pass.instanceGone || (isDownOrDisconnected(node) && (await isOff(pass)));
     const hidden = await pass.ports.nomad.hiddenNamespaces();
     if (hidden) {
@@ -72,6 +77,19 @@ export const awaitEmpty: DrainStep = {
       : result;
   },
 };
+
+/** A task that has ended this shortly before Drover heard of a shutdown may have been killed by it. */
+const SHUTDOWN_SECONDS = 300;
+
+/** Whether only system jobs ran on a node whose instance has ended without a drain. */
+async function wasIdle(pass: DrainPass, node: NomadNode): Promise<boolean> {
+  if (await pass.ports.nomad.hiddenNamespaces()) return false;
+  return (await readAllocations(pass, node.id)).every(
+    (each) =>
+      each.jobType === "system" ||
+      (hasEnded(each) && secondsBetween(each.changedAt, pass.record.createdAt) > SHUTDOWN_SECONDS),
+  );
+}
 
 /** How long one pass watches. Other events about the node are delayed by this time. */
 const WATCH_SECONDS = 3;

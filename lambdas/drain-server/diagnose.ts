@@ -8,6 +8,7 @@ import { isFull } from "../../core/health/signs.ts";
 import {
   checkAgentServing,
   checkHealthyVoter,
+  hasSealedVault,
   mayRestart,
   onlyServer,
   peerOf,
@@ -83,10 +84,8 @@ export async function restartableAgents(
 async function hungAgents(server: Server, quorum: Quorum, ports: Ports): Promise<Product[]> {
   const isUnreachable = Object.values(server.agents).every((state) => state === "silent");
   if (server !== onlyServer(quorum) || isUnreachable) return [];
-  const { address, agents } = server;
   // A restart would unseal a Vault that an operator has sealed in an emergency.
-  const isSealed =
-    address && agents.vault === "waits" && !(await ports.servers.agent("vault", address).haMode());
+  const isSealed = await hasSealedVault(server, ports);
   return PRODUCTS.filter(
     (product) => checkAgentServing(server, product) && !(product === "vault" && isSealed),
   );
@@ -169,7 +168,8 @@ export function healthOf(
       healthy: servers.filter(({ agents: { [product]: own } }) => own.role && !own.problem).length,
       voters: peers.filter(({ voter }) => voter).length,
       leader: peers.find(({ leader }) => leader)?.name,
-      why: quorum.readErrors[product],
+      why: quorum.readErrors[product]?.why,
+      outage: quorum.readErrors[product]?.outage,
       clientVersions: clients.get(product),
     };
   });

@@ -82,7 +82,13 @@ export async function composeNotifier(
   return {
     about: delivery.about,
     changeProblems: (decide) => change(REPORTED_PROBLEMS_ITEM, decide),
-    receivers: createReceivers(delivery, { secrets, clock, transportTo, snsEndpoint }),
+    receivers: createReceivers(delivery, {
+      deployment: config.name,
+      secrets,
+      clock,
+      transportTo,
+      snsEndpoint,
+    }),
     notifications: createNotifications(documents, table),
     ticks: { send: (message, seconds) => sendDelayed(queues, queueUrl, message, seconds) },
     log: logger,

@@ -1,5 +1,10 @@
 import type * as z from "zod";
-import { type DroverEvent, newsOf } from "../../core/contracts/events/news.ts";
+import {
+  type DroverEvent,
+  isPatching,
+  type News,
+  newsOf,
+} from "../../core/contracts/events/news.ts";
 import type { FindingDetail } from "../../core/contracts/events/outcomes.ts";
 import type { NotificationItem } from "../../core/contracts/stored/notification-item.ts";
 import { oneLine } from "../../core/contracts/util/text.ts";
@@ -9,7 +14,7 @@ export type NotificationRecord = Readonly<z.output<typeof NotificationItem>>;
 
 /** An event, formatted for a notification. */
 export interface NotificationEvent
-  extends Pick<NotificationRecord, "one" | "several" | "says" | "meanwhile"> {
+  extends Pick<NotificationRecord, "one" | "several" | "says" | "meanwhile" | "advice"> {
   /** Events of the same kind are grouped into one message. */
   readonly kind: string;
   /** Deduplication key: a repeated event with the same id is not reported again. @default the name */
@@ -59,7 +64,7 @@ function describe(event: DroverEvent): Omit<NotificationEvent, "says" | "meanwhi
     case "Finding": {
       const { finding, group = "the cluster", job, subject, why } = event.detail;
       if (job) return describeJob(job, event.detail);
-      if (subject) return describeFault(subject, event.detail);
+      if (subject) return describeFault(subject, event.detail, newsOf(event));
       const command = "drover nodes";
       return {
         kind: `${finding}/${group}`,
@@ -81,8 +86,11 @@ function describe(event: DroverEvent): Omit<NotificationEvent, "says" | "meanwhi
       };
     }
     case "Run": {
-      const { run: name, runbook, outcome, by = "somebody", why, at } = event.detail;
-      const about = { what: `run ${name}`, command: `drover runs ${name}` };
+      const { run: name, runbook, group, outcome, by = "somebody", why, at } = event.detail;
+      const about = {
+        what: `${isPatching(name) ? "Patching" : runbook}${group ? ` (${group})` : ""}`,
+        command: `drover runs ${name}`,
+      };
       return {
         // Each run gets its own message, because someone waiting for a run would not notice an edit to an older message.
         kind: `${outcome}/${name}`,
@@ -97,13 +105,13 @@ function describe(event: DroverEvent): Omit<NotificationEvent, "says" | "meanwhi
   }
 }
 
-/** Each job gets its own message, because nobody would notice an edit to a message about another job. */
+/** Each job gets its own message, because nobody would notice an edit to a message about another job. Jobs with one cause share it. */
 function describeJob(
   job: string,
-  { finding, why, command = "drover status", isOneOfMany, at }: FindingDetail,
+  { finding, why, command = "drover status", isOneOfMany, cause, at }: FindingDetail,
 ): Omit<NotificationEvent, "says" | "meanwhile"> {
   const one = { what: job, command: oneLine(command, MAX_REASON_CHARACTERS) };
-  return {
+  const event = {
     kind: isOneOfMany ? finding : `${finding}/${job}`,
     // The sweep reports each outage once, so a second event is a new outage.
     id: `${job} ${at.toISOString()}`,
@@ -113,14 +121,24 @@ function describeJob(
     one,
     several: { what: "services", command: "drover status" },
   };
+  if (!cause?.why) return event;
+  return {
+    ...event,
+    kind: `${finding}/${cause.finding}/${cause.subject}`,
+    why: why.replace(cause.why, ""),
+    advice: oneLine(cause.why, MAX_REASON_CHARACTERS),
+    several: { ...event.several, command: one.command },
+  };
 }
 
 function describeFault(
   subject: string,
-  { finding, why, command = "drover status", at }: FindingDetail,
+  { finding, ended = "", why, command = "drover status", at }: FindingDetail,
+  { saysAtEnd }: News,
 ): Omit<NotificationEvent, "says" | "meanwhile"> {
   return {
-    kind: finding,
+    // A cause must not wait for the pause after another message.
+    kind: saysAtEnd ? [finding, ended, subject, at.toISOString()].join("/") : finding,
     // The sweep reports each fault once, so a second event is a new fault. Several faults of a subject can end at once.
     id: `${finding === "resolved" ? why : subject} ${at.toISOString()}`,
     name: subject,
@@ -162,8 +180,18 @@ export function withNotificationEvents(
   const latestSeen = Array.from(seenAt, ([id, at]) => ({ id, at })).slice(-MAX_SEEN_IDS);
   const [latest] = newEvents;
   if (!latest) return stored && { ...stored, heard: latestSeen };
-  const { one, several, says, meanwhile, isAboutJob } = latest;
-  const empty = { count: 0, first: [], beganAt: now, one, several, says, meanwhile, ...newMessage };
+  const { one, several, says, meanwhile, advice, isAboutJob } = latest;
+  const empty = {
+    count: 0,
+    first: [],
+    beganAt: now,
+    one,
+    several,
+    says,
+    meanwhile,
+    advice,
+    ...newMessage,
+  };
   const { version = 0, lease, tick, sent } = stored ?? {};
   let message: NotificationRecord = { version, lease, tick, latestAt: now, heard: [], ...empty };
   if (stored && !isMessageClosed(stored, now)) {
@@ -238,6 +266,7 @@ export function messageOf(record: NotificationRecord): Message {
       }),
       ...(otherJobs.length > 0 ? [`also: ${otherJobs.join(", ")}`] : []),
       ...(more > 0 ? [`and ${more} more since ${since} UTC`] : []),
+      ...(record.advice ? [record.advice] : []),
     ],
     meanwhile,
     command,

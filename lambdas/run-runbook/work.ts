@@ -10,6 +10,7 @@ import {
 } from "../../core/contracts/events/runbooks.ts";
 import { RunId } from "../../core/contracts/ids.ts";
 import { METRICS } from "../../core/contracts/names.ts";
+import { groupOfRun } from "../../core/contracts/stored/run-item.ts";
 import { runProgress } from "../../core/contracts/stored/run-progress.ts";
 import { CODES } from "../../core/contracts/stored/table.ts";
 import { addSeconds, secondsBetween, secondsOf, TIMINGS } from "../../core/contracts/util/time.ts";
@@ -165,7 +166,8 @@ function defineRun(id: RunId, runner: Runner): Work<RunRecord, RunPass, RunOutco
       const end = await runSteps([{ name: runbook }], pass, () => advanceRun(pass)).catch(
         (error: unknown) => waitOutOutage(error, pass),
       );
-      const about = { run: id, runbook, by, dryRun, at: pass.now };
+      const group = groupOfRun(pass.record);
+      const about = { run: id, runbook, group, by, dryRun, at: pass.now };
       if (end.result.kind === "finish") {
         const { outcome, why } = end.result;
         await news.tell({ ...about, outcome, why, ...detailsOf(pass.record) });

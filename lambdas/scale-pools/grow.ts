@@ -170,6 +170,7 @@ function planJob(
     return { ...job, nodeHelps: "no", detail: listed(details, "; ") };
   }
   for (const { scaleUp } of options) scaleUp.isWanted = true;
+  job.helpedBy = options.map(({ scaleUp }) => scaleUp.nodeGroup.name);
   const isCertain = options.some((each) => each.isCertain);
   const nodeHelps = isCertain ? "yes" : "unknown";
   const placed =

@@ -1,6 +1,7 @@
 import { asPortError } from "../../core/cluster/failed-calls.ts";
 import { countsTowardsSize, lowerSize } from "../../core/cluster/group-size.ts";
 import { listed } from "../../core/contracts/util/text.ts";
+import { ActionDenied } from "../../core/engine/ports/index.ts";
 import type { ScaleUp } from "./grow.ts";
 import type { NodeGroup } from "./node-group.ts";
 import type { ScalePass } from "./pass.ts";
@@ -16,12 +17,14 @@ export async function resize(
   isComplete: boolean,
 ): Promise<void> {
   const { nodeGroup, added } = scaleUp;
+  nodeGroup.memory.deniedAction = undefined;
   try {
     if (added > 0) await raise(pass, scaleUp);
     else await lower(pass, nodeGroup, isComplete && (await hasUnneededLaunches(pass, scaleUp)));
   } catch (error) {
     const failure = asPortError(error);
     pass.countRefusal(failure);
+    if (failure instanceof ActionDenied) nodeGroup.memory.deniedAction = failure.action;
     const text = `the size of group ${nodeGroup.name} could not be set: ${failure.message}`;
     pass.logOnce(nodeGroup, "saw", text);
   }

@@ -2,13 +2,14 @@ import { AutoScalingClient } from "@aws-sdk/client-auto-scaling";
 import { EC2Client } from "@aws-sdk/client-ec2";
 import { EventBridgeClient } from "@aws-sdk/client-eventbridge";
 import { SQSClient } from "@aws-sdk/client-sqs";
-import { createCapacityJournal } from "../../core/clients/aws/capacity.ts";
+import { createCapacityJournal, createCapacityRecord } from "../../core/clients/aws/capacity.ts";
 import { createOutcomes } from "../../core/clients/aws/event-bridge.ts";
 import { createFailedLaunches } from "../../core/clients/aws/failed-launches.ts";
 import { createExpiringSnapshots } from "../../core/clients/aws/final-snapshots.ts";
 import { createDataInventory } from "../../core/clients/aws/local-data.ts";
 import { createGroups } from "../../core/clients/aws/outdated.ts";
-import { createControl } from "../../core/clients/aws/records.ts";
+import { createControl, createFirstStartRecord } from "../../core/clients/aws/records.ts";
+import { getServerHealth } from "../../core/clients/aws/server-health.ts";
 import { createServicesRecord } from "../../core/clients/aws/services.ts";
 import { createSetupFailures } from "../../core/clients/aws/setup-failures.ts";
 import { createSites } from "../../core/clients/aws/sites.ts";
@@ -95,6 +96,9 @@ export async function composeSweep(
       writerId: newId().slice(0, 8),
     }),
     services: createServicesRecord(documents, table),
+    capacity: () => createCapacityRecord(documents, table).get("capacity"),
+    serverHealth: () => getServerHealth(documents, table),
+    firstStart: () => createFirstStartRecord(documents, table).get("first-start"),
     inventory: createDataInventory(documents, table),
     failedLaunches: createFailedLaunches(documents, table),
     launches: createGroups(autoScaling, ec2).launches,

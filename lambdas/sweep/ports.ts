@@ -32,6 +32,9 @@ import type { TerminateHook } from "../../core/contracts/config/hooks.ts";
 import type { Tick } from "../../core/contracts/events/messages.ts";
 import type { GroupName, InstanceId, NodeId, NomadNodeId } from "../../core/contracts/ids.ts";
 import type { FlowName } from "../../core/contracts/names.ts";
+import type { CapacityItem } from "../../core/contracts/stored/capacity.ts";
+import type { FirstStartItem } from "../../core/contracts/stored/first-start.ts";
+import type { ServerHealth } from "../../core/contracts/stored/server-health.ts";
 import type { SweepMemory } from "../../core/contracts/stored/sweep-item.ts";
 import type { LineItem } from "../../core/contracts/stored/table.ts";
 import type { Clock, Metrics, Within } from "../../core/engine/ports/index.ts";
@@ -44,6 +47,9 @@ export interface SurveyedGroup {
   /** Its desired capacity, and how much of that is healthy and in service: instances, or their weights. */
   readonly desired: number;
   readonly serving: number;
+  /** Like `serving`, with all instances that are not terminating. */
+  readonly launched: number;
+  readonly maxSize: number;
   /** Its maximum size is 0, or it is being deleted. */
   readonly isClosed: boolean;
 }
@@ -56,8 +62,10 @@ export interface SweepGroupsClient {
   hooks(group: GroupName): Promise<LifecycleHook[]>;
   /** Overwrites a hook of the same name. @returns undefined if the group is gone. */
   putTerminateHook(group: GroupName, hook: TerminateHook): Promise<"done" | undefined>;
-  /** Auto Scaling's reason for the group's latest failed launch since a time, or a sentence saying that there was none. */
-  whyNotLaunched(group: GroupName, since: Date): Promise<string>;
+  /** Auto Scaling's reason for the group's latest failed launch since a time. */
+  whyNotLaunched(group: GroupName, since: Date): Promise<string | undefined>;
+  /** Whether an instance refresh is replacing instances, and can be cancelled. */
+  isRefreshing(group: GroupName): Promise<boolean>;
 }
 
 /** A Spot instance that EC2 has marked for interruption. */
@@ -73,6 +81,7 @@ export interface SweepInstancesClient {
   notRunning(groups: readonly GroupName[]): Promise<Instance[]>;
   /** The instances that EC2 still knows. */
   byId(ids: readonly InstanceId[]): Promise<Instance[]>;
+  consoleOutput(id: InstanceId): Promise<string | undefined>;
   /** The private addresses that belong to a running or starting instance, each with its instances in any VPC. */
   addressesInUse(addresses: readonly string[]): Promise<ReadonlyMap<string, readonly InstanceId[]>>;
   /** The account's instances with a failing check or a scheduled event. */
@@ -172,6 +181,8 @@ export interface SweepRecordsClient {
   overdue(before: Date, limit: number): Promise<OverdueTick[]>;
   /** The records of these nodes, as far as they have one. */
   records(ids: readonly NodeId[]): Promise<ReadonlyMap<NodeId, NodeRecord | "unreadable">>;
+  /** The unfinished rolls. Patching takes a trial image back if its machines fail. */
+  rolls(): Promise<{ readonly group: GroupName; readonly hasTrialImage: boolean }[]>;
   cordonedByRolls(): Promise<NomadNodeId[]>;
 }
 
@@ -213,6 +224,10 @@ export interface SweepPorts {
   readonly journal: { write(lines: readonly LineItem[]): Promise<void> };
   /** The list of services with their replicas and problems, which scale-pools stores. */
   readonly services: Pick<ServicesRecord, "get">;
+  /** What scale-pools, drain-server and first-start have stored. */
+  readonly capacity: () => Promise<CapacityItem | undefined>;
+  readonly serverHealth: () => Promise<ServerHealth | undefined>;
+  readonly firstStart: () => Promise<FirstStartItem | undefined>;
   readonly inventory: DataInventory;
   readonly failedLaunches: Pick<FailedLaunches, "all" | "remove">;
   /** Undefined if the group does not exist. */

@@ -1,12 +1,13 @@
 import { METRICS } from "../../core/contracts/names.ts";
+import type { Cause } from "../../core/contracts/stored/causes.ts";
 import { SERVICES_VALID_SECONDS, type ServiceList } from "../../core/contracts/stored/services.ts";
 import type { ShortService, SweepMemory } from "../../core/contracts/stored/sweep-item.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { PortError } from "../../core/engine/ports/index.ts";
 import { describeUnreadChecks, outagesOf, storedClocks } from "../../core/services/outages.ts";
+import type { Check } from "./causes/context.ts";
 import type { SweepPorts } from "./ports.ts";
 import type { Survey } from "./survey.ts";
-import type { TryCall } from "./sweeper.ts";
 
 const LIST = "the list of services";
 const CHECKS = "the services' health checks";
@@ -18,34 +19,43 @@ const MAX_REPORTS_PER_SWEEP = 200;
 /** How long after Nomad's first answer the first list has to be stored. */
 const FIRST_LIST_SECONDS = 600;
 
+/** The list that scale-pools stores. @returns undefined unless it is current. */
+export async function readServices({
+  survey,
+  before,
+  ports,
+  tryCall,
+}: Check): Promise<ServiceList | undefined> {
+  const list = await tryCall(LIST, () => readList(survey, before, ports));
+  const unread = list && describeUnreadChecks(list);
+  if (unread) await tryCall(CHECKS, () => Promise.reject(unavailable(unread)));
+  return list;
+}
+
 /**
- * Raises the alarms about services, and reports the beginning and the end of each outage. It reads the list that scale-pools
- * stores, and changes no job.
+ * Raises the alarms about services, and reports the beginning and the end of each outage. It changes no job.
  * @returns the state for the next sweep.
  */
 export async function checkServices(
-  survey: Survey,
-  memory: SweepMemory,
-  ports: SweepPorts,
-  tryCall: TryCall,
+  list: ServiceList | undefined,
+  causes: readonly Cause[],
+  { survey, before: memory, ports, tryCall }: Check,
 ): Promise<Pick<SweepMemory, "shortServices" | "noListSince">> {
   const { metrics, outcomes, log, clock } = ports;
-  const list = await tryCall(LIST, () => readList(survey, memory, ports));
-  const unread = list && describeUnreadChecks(list);
-  if (unread) await tryCall(CHECKS, () => Promise.reject(unavailable(unread)));
-
-  const { clocks, reports, alarming } = outagesOf(storedClocks(memory), list, clock.now());
+  const { clocks, reports, alarming } = outagesOf(storedClocks(memory), list, clock.now(), causes);
   for (let job = 0; job < alarming; job++) metrics.count(METRICS.servicesDown);
   const after = new Map<string, ShortService | undefined>(clocks);
-  const sent = reports.slice(0, MAX_REPORTS_PER_SWEEP).map(({ onceSent, ...report }) => {
-    const isNew = report.finding !== "service-recovered";
-    if (isNew) metrics.count(METRICS.newServiceOutages);
-    log[isNew ? "warn" : "info"](report.why, { job: report.job });
-    return tryCall("Drover's bus", async () => {
-      await outcomes.report({ ...report, at: clock.now() });
-      for (const [key, next] of onceSent) after.set(key, next);
+  const sent = reports
+    .slice(0, MAX_REPORTS_PER_SWEEP)
+    .map(({ onceSent, isRepeated, ...report }) => {
+      const isNew = report.finding !== "service-recovered";
+      if (isNew && !isRepeated) metrics.count(METRICS.newServiceOutages);
+      log[isNew ? "warn" : "info"](report.why, { job: report.job });
+      return tryCall("Drover's bus", async () => {
+        await outcomes.report({ ...report, at: clock.now() });
+        for (const [key, next] of onceSent) after.set(key, next);
+      });
     });
-  });
   await Promise.all(sent);
   const short = [...after.values()].flatMap((each) => each ?? []);
   return {

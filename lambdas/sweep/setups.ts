@@ -1,7 +1,6 @@
 import { METRICS } from "../../core/contracts/names.ts";
 import type { SetupFailure } from "../../core/contracts/stored/table.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
-import type { Faults } from "./faults.ts";
 import type { SweepPorts } from "./ports.ts";
 import type { TryCall } from "./sweeper.ts";
 
@@ -15,7 +14,6 @@ export const GRACE_SECONDS = 120;
  */
 export async function findFailingSetups(
   { setups, metrics, clock }: SweepPorts,
-  faults: Faults,
   tryCall: TryCall,
 ): Promise<SetupFailure[] | undefined> {
   const failures = await tryCall("the failures of setup scripts", () => setups.current());
@@ -25,13 +23,6 @@ export async function findFailingSetups(
       const { group, instanceId } = failure;
       const why = `On ${instanceId}, ${failure.why}. No machine of ${group} can be added or replaced. Revert the change of its setup script, and deploy.`;
       metrics.count(METRICS.setupFailing);
-      faults.add({
-        finding: "setup-failing",
-        group,
-        subject: group,
-        why,
-        command: "drover deploy",
-      });
       return { ...failure, why };
     });
 }

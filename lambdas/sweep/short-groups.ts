@@ -1,46 +1,55 @@
 import { policiesOf } from "../../core/contracts/config/groups.ts";
 import { withoutStandby } from "../../core/contracts/config/volumes.ts";
+import type { GroupName } from "../../core/contracts/ids.ts";
 import { isInService } from "../../core/contracts/lifecycle.ts";
 import { METRICS } from "../../core/contracts/names.ts";
 import type { ShortGroup } from "../../core/contracts/stored/sweep-item.ts";
 import { formatTime, secondsBetween } from "../../core/contracts/util/time.ts";
-import type { Faults } from "./faults.ts";
+import type { Check } from "./causes/context.ts";
 import type { SurveyedGroup } from "./ports.ts";
-import { isReady, type Survey } from "./survey.ts";
-import type { Sweeper, TryCall } from "./sweeper.ts";
+import { isWorking, type Survey } from "./survey.ts";
 
 /** A group may take its `join.timeoutSeconds` plus this long to put a new instance into service. */
 const LAUNCH_SECONDS = 300;
+/** Auto Scaling replaces an abandoned instance within this time, and lists that instance as a failed launch too. */
+const RELAUNCH_SECONDS = 180;
+
+/** A shortage that has to be reported. */
+interface Shortage {
+  readonly why: string;
+  /** Auto Scaling fails to launch the missing instances. */
+  readonly isNotLaunched: boolean;
+}
 
 /**
  * Raises the alarm for groups that stay below their desired capacity, and writes Auto Scaling's reason into the history. A
  * group that keeps gaining instances is growing, so its timer restarts, unless the alarm is already on.
  * @param groups undefined if Auto Scaling did not answer.
- * @returns the state for the next sweep.
+ * @param isAwaited whether a job waits for the group. Failed launches are then reported before the alarm.
  */
 export async function checkShortGroups(
-  survey: Survey,
   groups: readonly SurveyedGroup[] | undefined,
-  before: readonly ShortGroup[],
-  faults: Faults,
-  sweeper: Sweeper,
-  tryCall: TryCall,
-): Promise<readonly ShortGroup[]> {
-  const checked = groups?.map((group) => {
-    const known = before.find((each) => each.group === group.name);
-    return check(group, countUnusable(survey, group), known, faults, sweeper, tryCall);
-  });
-  return checked ? (await Promise.all(checked)).flatMap((each) => each ?? []) : before;
+  isAwaited: (group: GroupName) => boolean,
+  check: Check,
+): Promise<{
+  readonly state: readonly ShortGroup[];
+  readonly shortages: ReadonlyMap<GroupName, Shortage>;
+}> {
+  const shortages = new Map<GroupName, Shortage>();
+  if (!groups) return { state: check.before.shortGroups ?? [], shortages };
+  const checked = groups.map((group) => checkGroup(group, isAwaited(group.name), shortages, check));
+  return { state: (await Promise.all(checked)).flatMap((each) => each ?? []), shortages };
 }
 
-async function check(
-  { name: group, desired, serving }: SurveyedGroup,
-  unusable: number,
-  known: ShortGroup | undefined,
-  faults: Faults,
-  { ports, config }: Sweeper,
-  tryCall: TryCall,
+async function checkGroup(
+  { name: group, desired, serving, launched }: SurveyedGroup,
+  isAwaited: boolean,
+  shortages: Map<GroupName, Shortage>,
+  { survey, before, faults, ports, tryCall }: Check,
 ): Promise<ShortGroup | undefined> {
+  const { config } = survey;
+  const known = before.shortGroups?.find((each) => each.group === group);
+  const unusable = countUnusable(survey, group);
   const now = ports.clock.now();
   const write = (text: string) =>
     tryCall("the history", async () => {
@@ -51,35 +60,49 @@ async function check(
   // An instance that has failed to join can go into service. That does not end a shortage.
   const unproven = isReported ? Math.max(0, unusable - (known?.unusable ?? unusable)) : 0;
   if (serving - unproven >= withoutStandby(config, group, desired)) {
+    faults.explainEnd(
+      { finding: "group-short", subject: group },
+      `It has ${serving} in service, and its desired capacity is now ${desired}.`,
+    );
     if (known?.cause) await write(`${group} has its desired capacity again`);
     return undefined;
   }
   if (!known || (serving > known.serving && !isReported))
     return { ...known, group, serving, unusable, since: now };
-  const short = { ...known, serving };
+  const unlaunchedSince = launched < desired ? (known.unlaunchedSince ?? now) : undefined;
+  const short = { ...known, serving, unlaunchedSince };
   const toleratedSeconds = policiesOf(config, group).join.timeoutSeconds + LAUNCH_SECONDS;
-  if (secondsBetween(known.since, now) < toleratedSeconds) return short;
-  ports.metrics.count(METRICS.groupShort);
-  const why = await tryCall(`the scaling activities of ${group}`, () =>
-    ports.groups.whyNotLaunched(group, known.since),
+  const isOverdue = secondsBetween(known.since, now) >= toleratedSeconds;
+  const lacksInstances = secondsBetween(unlaunchedSince ?? now, now) >= RELAUNCH_SECONDS;
+  if (isOverdue) ports.metrics.count(METRICS.groupShort);
+  const isDue = isOverdue || isReported;
+  if (!isDue && !(isAwaited && lacksInstances)) return short;
+  const failure = await tryCall(
+    `the scaling activities of ${group}`,
+    async () => (await ports.groups.whyNotLaunched(group, known.since)) ?? null,
   );
+  if (!isDue && !failure) return short;
+  const withoutFailure = lacksInstances
+    ? "Auto Scaling reports no failed launch. Check the group's suspended processes and its lifecycle hooks"
+    : "its new instances have not passed their launch hooks or joined";
+  const why = failure === null ? withoutFailure : failure && `Auto Scaling says: ${failure}`;
   const mode = await tryCall("the mode", async () => (await ports.control.modes())(group));
   const paused = mode === "pause" ? ". Drover is paused, and admits no new instance" : "";
   const since = formatTime(known.since);
   const text = `${group} has been below its desired capacity since ${since} (${serving} of ${desired} in service)${why ? `: ${why}` : ""}${paused}`;
-  const command = "drover docs alarms group-short";
-  faults.add({ finding: "group-short", group, subject: group, why: text, command });
+  shortages.set(group, {
+    why: text.replace(/\.?$/, "."),
+    isNotLaunched: lacksInstances && Boolean(failure),
+  });
   // Strips words with digits before comparing, because each failed launch names another zone, instance or request.
   const cause = why?.replace(/\S*\d\S*/g, "").slice(0, 60);
   if (!cause || cause === known.cause) return short;
   return (await write(text)) ? { ...short, cause } : short;
 }
 
-function countUnusable({ members, nodes }: Survey, { name }: SurveyedGroup): number {
-  return [...(members?.values() ?? [])].filter(
+function countUnusable(survey: Survey, group: GroupName): number {
+  return [...(survey.members?.values() ?? [])].filter(
     (member) =>
-      member.group === name &&
-      isInService(member) &&
-      !nodes?.get(member.instanceId)?.some((node) => isReady(node) && node.eligible),
+      member.group === group && isInService(member) && !isWorking(survey, member.instanceId),
   ).length;
 }

@@ -12,8 +12,10 @@ import type { HintReason } from "../../core/contracts/events/messages.ts";
 import type { GroupName, InstanceId } from "../../core/contracts/ids.ts";
 import { isInService } from "../../core/contracts/lifecycle.ts";
 import { DRAIN_META_KEY, type FlowName } from "../../core/contracts/names.ts";
+import type { Product } from "../../core/contracts/stored/snapshots.ts";
 import type { SharedNode, SweepMemory } from "../../core/contracts/stored/sweep-item.ts";
 import type { SiteReport } from "../../core/contracts/stored/table.ts";
+import type { Outage } from "../../core/servers/outage.ts";
 import type { MarkedInstance, SurveyedNode } from "./ports.ts";
 
 /** A Nomad node and the instance it is on. */
@@ -65,6 +67,8 @@ export interface Survey {
   readonly absent: readonly InstanceId[];
   /** Like `absent`, but also with the instances that are too many or too uncertain to be healed. */
   readonly longAbsent: ReadonlySet<InstanceId>;
+  /** The node pools with a ready node that matches no instance, and so may be that of an absent one. */
+  readonly poolsWithUnknownNodes: ReadonlySet<string>;
   readonly sharedNodes: readonly SharedNode[];
   /** Instances in service that may have passed no launch hook: their node is missing, or was never eligible. */
   readonly unjoined: readonly InstanceId[];
@@ -77,6 +81,8 @@ export interface Survey {
   /** Whether Consul's leader has led long enough for its data to be current. */
   readonly isConsulSettled: boolean;
   readonly sites: SitesSurvey;
+  /** The products whose servers were unavailable to this sweep. */
+  readonly outages: Readonly<Partial<Record<Product, Outage>>>;
 }
 
 /** What the sweep knows of the machines outside AWS. */
@@ -100,6 +106,12 @@ export function inService({ members }: Survey, id: InstanceId): GroupInstance | 
 
 export function isReady({ status }: SurveyedNode): boolean {
   return status === "ready";
+}
+
+/** Whether the instance is in service with a ready and eligible node. */
+export function isWorking(survey: Survey, id: InstanceId): boolean {
+  const nodes = inService(survey, id) && survey.nodes?.get(id);
+  return nodes?.some((node) => isReady(node) && node.eligible) ?? false;
 }
 
 /** Whether EC2 says that the instance runs. */

@@ -9,12 +9,12 @@ import type { Message } from "../../core/contracts/events/messages.ts";
 import { METRICS } from "../../core/contracts/names.ts";
 import { RELEASE } from "../../core/contracts/stored/formats.ts";
 import type { SweepMemory } from "../../core/contracts/stored/sweep-item.ts";
-import type { SweepReport } from "../../core/contracts/stored/table.ts";
+import type { SetupFailure, SweepReport } from "../../core/contracts/stored/table.ts";
 import { addSeconds, secondsBetween, TIMINGS } from "../../core/contracts/util/time.ts";
 import { secondsLeft } from "../../core/engine/ports/deadline.ts";
 import { findAgeingSoftware } from "./ageing.ts";
+import { checkCauses } from "./causes/check.ts";
 import { checkCoverage } from "./coverage.ts";
-import { checkFailedLaunches } from "./failed-launches.ts";
 import { Faults } from "./faults.ts";
 import { expireSnapshots } from "./final-snapshots.ts";
 import { checkGroupsAndHooks } from "./groups-and-hooks.ts";
@@ -27,9 +27,8 @@ import { checkNodePools } from "./node-pools.ts";
 import type { OverdueTick, SweepPorts, SweepRecordsClient } from "./ports.ts";
 import { RULES } from "./rules.ts";
 import { retryFailedScalings } from "./scaled-jobs.ts";
-import { checkServices, SERVICE_SOURCES } from "./services.ts";
+import { checkServices, readServices, SERVICE_SOURCES } from "./services.ts";
 import { findFailingSetups } from "./setups.ts";
-import { checkShortGroups } from "./short-groups.ts";
 import { SparseMetrics } from "./sparse-metrics.ts";
 import { type Finding, isConfigured, type Survey } from "./survey.ts";
 import { awaitAll, createTryCall, type Sweeper, type TryCall } from "./sweeper.ts";
@@ -89,9 +88,12 @@ async function sweep(shared: Sweeper): Promise<void> {
   const tryRecordsCall = createTryCall(ports, after(seconds - RECORDS_DEADLINE_MARGIN_SECONDS));
   const faults = new Faults(memory.faults);
   const ageing = findAgeingSoftware(sweeper, faults, tryCall);
-  const setups = findFailingSetups(ports, faults, tryCall);
+  const setups = findFailingSetups(ports, tryCall).then(
+    (found) => found ?? memory.report?.failingSetups ?? [],
+  );
+  const ticks = readTicks(ports, tryRecordsCall);
   const remember: Remember = async (nextMemory, seen, hasFailed) => {
-    const failingSetups = (await setups) ?? memory.report?.failingSetups ?? [];
+    const failingSetups = await setups;
     const nextReport = {
       ...report,
       ...seen,
@@ -109,15 +111,21 @@ async function sweep(shared: Sweeper): Promise<void> {
   await awaitAll([
     ageing,
     setups,
-    resendTicks(ports, tryRecordsCall),
+    resendTicks(ports, tryRecordsCall, ticks),
     expireSnapshots(sweeper, tryCall),
-    findProblems(sweeper, memory, faults, { tryCall, tryRecordsCall }, remember),
+    findProblems(sweeper, memory, faults, { tryCall, tryRecordsCall }, { setups, ticks }, remember),
   ]);
   metrics.seconds(METRICS.sweepSeconds, secondsBetween(begunAt, clock.now()));
 }
 
 /** Calls to the node records have a later deadline than calls to the other sources. */
 type Callers = { readonly tryCall: TryCall; readonly tryRecordsCall: TryCall };
+
+/** The reads that have begun beside the survey. */
+interface Reads {
+  readonly setups: Promise<readonly SetupFailure[]>;
+  readonly ticks: Promise<readonly OverdueTick[]>;
+}
 
 /** Ends a sweep, and stores its results. @param hasFailed a check has thrown an error. */
 type Remember = (
@@ -131,6 +139,7 @@ async function findProblems(
   before: SweepMemory,
   faults: Faults,
   { tryCall, tryRecordsCall }: Callers,
+  reads: Reads,
   remember: Remember,
 ): Promise<void> {
   const { ports } = sweeper;
@@ -153,29 +162,34 @@ async function findProblems(
   let after = { ...memory, ...raft, ineligible };
   let volumes = before.report?.volumes;
   let missingHooks: SweepReport["missingHooks"];
-  let failedLaunches = before.report?.failedLaunches;
+  let causes = before.report?.causes ?? [];
+  async function checkCausesAndServices(): Promise<void> {
+    const check = { survey, before, faults, ports, tryCall };
+    const list = await readServices(check);
+    try {
+      const active = (await reads.ticks).map(({ tick }) => tick.nodeId);
+      const found = await checkCauses({ groups, list, setups: await reads.setups, active }, check);
+      causes = found.causes;
+      after = { ...after, ...found.state };
+      await faults.announce(ports, tryCall);
+    } finally {
+      // Neither an error nor a slow source of the causes may hold an outage back.
+      const services = await checkServices(list, causes, { ...check, tryCall: tryRecordsCall });
+      after = { ...after, ...services };
+    }
+  }
   const checks = awaitAll([
-    checkFailedLaunches(survey, faults, ports, tryCall).then((gaps) => {
-      if (gaps) failedLaunches = gaps.length > 0 ? gaps : undefined;
-    }),
+    checkCausesAndServices(),
     checkKeptVolumes(survey, volumes ?? [], faults, ports, tryCall).then((kept) => {
       volumes = kept.reports.length > 0 ? kept.reports : undefined;
       return send(kept.findings);
     }),
-    checkShortGroups(survey, groups, before.shortGroups ?? [], faults, sweeper, tryCall).then(
-      (short) => {
-        after = { ...after, shortGroups: short.length > 0 ? short : undefined };
-      },
-    ),
     checkGroupsAndHooks(groups, before, faults, sweeper, tryCall).then((found) => {
       after = { ...after, ...found.state };
       missingHooks = found.missingHooks.length > 0 ? found.missingHooks : undefined;
     }),
     checkNodePools(survey, before.nodePools ?? [], faults, ports, tryCall).then((known) => {
       after = { ...after, nodePools: known.length > 0 ? known : undefined };
-    }),
-    checkServices(survey, before, ports, tryCall).then((services) => {
-      after = { ...after, ...services };
     }),
     send(findings),
     checkAllocations(survey, ports, tryCall, send),
@@ -188,13 +202,15 @@ async function findProblems(
     }),
   ]);
   const [{ status }] = await Promise.allSettled([checks]);
+  const failedLaunches = causes.filter(({ finding }) => finding === "launches-failing");
   const seen = {
     ...(servers && { servers, mayScale }),
     sites: survey.sites.report,
     volumes,
     coverage,
     missingHooks,
-    failedLaunches,
+    causes: causes.length > 0 ? causes : undefined,
+    failedLaunches: failedLaunches.length > 0 ? failedLaunches : undefined,
   };
   await remember(after, seen, status === "rejected");
   await checks;
@@ -259,17 +275,25 @@ type TickPorts = Pick<SweepPorts, "ticks" | "metrics" | "log" | "clock"> & {
   readonly records: Pick<SweepRecordsClient, "overdue">;
 };
 
+/** The ticks that are overdue, or due within a minute, as is every retry of a failed call. */
+async function readTicks({ records, clock }: TickPorts, tryCall: TryCall): Promise<OverdueTick[]> {
+  const before = addSeconds(clock.now(), 60);
+  return (await tryCall("overdue ticks", () => records.overdue(before, MAX_READ))) ?? [];
+}
+
 /**
  * Resends ticks (delayed messages that continue an operation) that are overdue by a minute. A function that crashes
  * between two steps never sends its next tick, and the operation would otherwise stall.
  */
 export async function resendTicks(
-  { records, ticks, metrics, log, clock }: TickPorts,
+  ports: TickPorts,
   tryCall: TryCall,
+  pending: Reads["ticks"] = readTicks(ports, tryCall),
 ): Promise<void> {
+  const { ticks, metrics, log, clock } = ports;
   const now = clock.now();
   const before = addSeconds(now, -60);
-  const overdue = (await tryCall("overdue ticks", () => records.overdue(before, MAX_READ))) ?? [];
+  const overdue = (await pending).filter(({ at }) => at < before);
   const due = overdue.filter((each) => isDue(each, now)).slice(0, MAX_SENT);
   for (const { tick, flow } of due) {
     metrics.count(METRICS.tickOverdue);

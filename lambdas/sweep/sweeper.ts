@@ -107,6 +107,7 @@ const MAX_UNREAD = 20;
 export type TryCall = <Result>(
   source: string,
   read: () => Promise<Result>,
+  onError?: (error: PortError) => void,
 ) => Promise<Result | undefined>;
 
 /**
@@ -120,7 +121,7 @@ export function createTryCall(
   until: Date,
   unread: SweepReport["unread"][number][] = [],
 ): TryCall {
-  return async (source, read) => {
+  return async (source, read, onError) => {
     try {
       const left = secondsBetween(clock.now(), until);
       if (left <= 0) throw new PortError("sweep", "unavailable", "the sweep ran out of time");
@@ -128,9 +129,16 @@ export function createTryCall(
       return await within(limitedTo(seconds, clock, read), seconds);
     } catch (error) {
       if (!(error instanceof PortError)) throw error;
+      onError?.(error);
       metrics.count(METRICS.sweepBlind);
       log.warn(`a request for ${source} failed`, { source, reason: error.message });
-      if (unread.length < MAX_UNREAD) unread.push({ source, why: redact(error.message) });
+      if (unread.length < MAX_UNREAD)
+        unread.push({
+          source,
+          system: error.system,
+          isOutage: error.isOutage,
+          why: redact(error.message),
+        });
       return undefined;
     }
   };

@@ -9,9 +9,12 @@ import type { Config } from "../../core/contracts/config/index.ts";
 import { type GroupName, type InstanceId, isHybrid } from "../../core/contracts/ids.ts";
 import { isInService } from "../../core/contracts/lifecycle.ts";
 import { METRICS } from "../../core/contracts/names.ts";
+import type { Product } from "../../core/contracts/stored/snapshots.ts";
 import type { KnownLeader, SweepMemory } from "../../core/contracts/stored/sweep-item.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
+import type { PortError } from "../../core/engine/ports/index.ts";
 import { leaderAndTermOf } from "../../core/health/readers.ts";
+import { outageIn } from "../../core/servers/outage.ts";
 import { findFullDisks } from "./disks.ts";
 import { placeEntries, placeNodes } from "./place-nodes.ts";
 import type { SweepPorts } from "./ports.ts";
@@ -96,6 +99,8 @@ export async function takeSurvey(sweeper: Sweeper, memory: SweepMemory, tryCall:
     findFullDisks(seenNodes, ports, tryCall),
     findLostTokens({ members, entries }, memory, { config, ports }, tryCall),
   ]);
+  const matched = new Set([...(nodes?.values() ?? [])].flat().map(({ id }) => id));
+  const unknown = seen.nodes?.filter((node) => isReady(node) && !matched.has(node.id));
   const survey: Survey = {
     at: now,
     config,
@@ -109,6 +114,7 @@ export async function takeSurvey(sweeper: Sweeper, memory: SweepMemory, tryCall:
     isNomadSettled: seen.servers !== undefined && isSettled(nomadLeader, now),
     absent,
     longAbsent,
+    poolsWithUnknownNodes: new Set(unknown?.map(({ nodePool }) => nodePool)),
     sharedNodes,
     unjoined,
     fullDisks,
@@ -116,6 +122,7 @@ export async function takeSurvey(sweeper: Sweeper, memory: SweepMemory, tryCall:
     entries,
     isConsulSettled: isSettled(consulLeader, now),
     sites,
+    outages: seen.outages,
   };
   const strays = sites.strays.length > 0 ? sites.strays : undefined;
   const after = {
@@ -133,7 +140,13 @@ export async function takeSurvey(sweeper: Sweeper, memory: SweepMemory, tryCall:
 async function readSources(ports: SweepPorts, config: Config, tryCall: TryCall) {
   const { instances, agents, nomad, consul } = ports;
   const names = config.groups.filter(({ site }) => !site).map(({ name }) => name);
-  return allOf({
+  const errors: Partial<Record<Product, PortError>> = {};
+  const noteFor =
+    (product: Product) =>
+    (error: PortError): void => {
+      errors[product] = error;
+    };
+  const seen = await allOf({
     groups: tryCall("the Auto Scaling groups", () => ports.groups.groups(names)),
     notRunning: tryCall("EC2's instances", () => instances.notRunning(names)),
     outside: tryCall("the machines outside AWS", () => ports.sites.machines()),
@@ -141,13 +154,32 @@ async function readSources(ports: SweepPorts, config: Config, tryCall: TryCall) 
     marked: tryCall("EC2's Spot requests", () => instances.markedForInterruption()),
     silent: tryCall("Systems Manager's agents", () => agents.silent()),
     nodes: tryCall("Nomad's nodes", () => nomad.nodes()),
-    servers: tryCall("Nomad's servers", () => nomad.servers()),
+    servers: tryCall("Nomad's servers", () => nomad.servers(), noteFor("nomad")),
     access: tryCall("Nomad's permission to drain nodes", () => nomad.checkWriteAccess()),
-    entries: consul && tryCall("Consul's catalog", () => consul.entries()),
+    entries: consul && tryCall("Consul's catalog", () => consul.entries(), noteFor("consul")),
     failed: consul && tryCall("Consul's failed nodes", () => consul.failed()),
     critical: consul && tryCall("Consul's critical nodes", () => consul.critical()),
     consulLeader: consul && tryCall("Consul's leader", () => consul.leader()),
   });
+  const outages = {
+    ...outageOf("nomad", errors.nomad, seen.nodes !== undefined),
+    ...outageOf("consul", errors.consul, seen.consulLeader !== undefined),
+  };
+  return { ...seen, outages };
+}
+
+/** @param hasAnswered another request to the same servers has succeeded. */
+function outageOf(
+  product: Product,
+  error: PortError | undefined,
+  hasAnswered: boolean,
+): Survey["outages"] {
+  if (error?.kind !== "unavailable") return {};
+  const outage = outageIn(error.message);
+  // The request for the product's token may have failed, in Vault or in AWS.
+  if (error.system === "vault") return { vault: outage };
+  const isOwn = error.system === product || error.system === "time";
+  return isOwn && !(hasAnswered && outage === "no-answer") ? { [product]: outage } : {};
 }
 
 /** The members whose host name and address are needed, since no agent in Nomad, or none in Consul, has their id. */

@@ -213,5 +213,5 @@ it.each([
   expect(world.mails).toEqual([]);
 
   await clock.advance(30 * 60);
-  expect(world.mails.filter(({ subject }) => subject.startsWith("shop:"))).toHaveLength(count);
+  expect(world.mails.filter(({ subject }) => subject.includes("] shop:"))).toHaveLength(count);
 });

@@ -109,7 +109,10 @@ it("an alarm needs a harm of its kind that lasts, and such a harm needs an alarm
 });
 
 const START = { minute: 120, text: "shop-web: below the desired capacity | shop-web" };
-const END = { minute: 161, text: "shop-web: the fault is over | group-short of shop-web" };
+const END = {
+  minute: 161,
+  text: "shop-web: no longer below the desired capacity | group-short of shop-web",
+};
 it.each([
   ["both mails", 60, [START, END], []],
   ["no mail", 60, [], ["no mail about group"]],

@@ -4,7 +4,8 @@ import { METRICS } from "../../core/contracts/names.ts";
 import { SWEEP_ITEM } from "../../core/contracts/stored/table.ts";
 import { SHIPPED, WholeCluster } from "../helpers/whole-cluster.ts";
 
-const subjectsOf = ({ mails }: WholeCluster) => mails.map(({ subject }) => subject);
+const subjectsOf = ({ mails }: WholeCluster) =>
+  mails.map(({ subject }) => subject.replace(/^\[\S+\] /, ""));
 const nodeOf = (world: WholeCluster, id: string) => world.nomad.node(world.nodeId(id));
 
 it("a second node in a wrong pool is named, and the alarm ends with the last", async () => {
@@ -68,7 +69,7 @@ it("a short group's alarm outlasts an unreadable source and a partial recovery",
   expect(world.alarmStates("group-short")).toEqual(["ALARM", "OK"]);
   expect(subjectsOf(world)).toEqual([
     `${name}: below the desired capacity`,
-    `${name}: the fault is over`,
+    `${name}: no longer below the desired capacity`,
   ]);
 });
 
@@ -78,7 +79,7 @@ it("after a rollback, a fault that only the later release knows is never declare
   const faults = [unknown, { finding: "group-short", subject: "web" }];
   world.table.put({ ...world.table.get(SWEEP_ITEM), faults });
   await world.clock.advance(360);
-  expect(subjectsOf(world)).toEqual(["web: the fault is over"]);
+  expect(subjectsOf(world)).toEqual(["web: no longer below the desired capacity"]);
   expect(world.table.get(SWEEP_ITEM).faults).toEqual([unknown]);
 });
 

@@ -1,6 +1,7 @@
 import { kindOfAlarm, severityOf } from "../../core/contracts/alarms.ts";
 import { selects } from "../../core/contracts/config/group-names.ts";
 import { modeOf } from "../../core/contracts/stored/mode.ts";
+import { PRODUCTS } from "../../core/contracts/stored/snapshots.ts";
 import { counted, quoted } from "../../core/contracts/util/text.ts";
 import { describeRotationFailure, rotationRow } from "../rotations.ts";
 import { siteStateOf } from "../sites.ts";
@@ -62,7 +63,12 @@ function* sweepReportProblems({ config, sources }: Cluster, now: Date): Iterable
   const sweep = sources.control.fresh?.sweep;
   if (!sweep) return;
   const isOverdue = describeOverdueSweep(sweep, now) !== undefined;
-  for (const text of sweepProblems(sweep, now)) {
+  const isExplained = sweep.causes?.some(({ finding }) => finding === "servers-unusable");
+  const unread = sweep.unread.filter(
+    ({ system, isOutage }) =>
+      !(isExplained && isOutage && PRODUCTS.some((each) => each === system)),
+  );
+  for (const text of sweepProblems({ ...sweep, unread }, now)) {
     yield {
       code: "sweep",
       tone: "bad",
@@ -73,11 +79,6 @@ function* sweepReportProblems({ config, sources }: Cluster, now: Date): Iterable
         : "drover docs alarms sweep-source-unread",
     };
   }
-  for (const { group, why, since } of sweep.failingSetups ?? []) {
-    const title = `The setup script of ${group} fails`;
-    yield { code: "setup", tone: "bad", title, why, command: "drover deploy", since };
-  }
-  for (const gap of sweep.failedLaunches ?? []) yield { code: "launches", tone: "bad", ...gap };
   for (const gap of isOverdue ? [] : (sweep.missingHooks ?? []))
     yield { code: "missing-hook", tone: "bad", ...gap };
   for (const gap of isOverdue ? [] : (sweep.coverage?.gaps ?? []))

@@ -9,6 +9,7 @@ import type { DescribedNode } from "../node-states.ts";
 import { isFirstStartPending } from "../servers.ts";
 import type { Cluster } from "../sources/watch.ts";
 import { isStuck } from "../work.ts";
+import { causeProblems, currentCauses } from "./causes.ts";
 import {
   alarmProblems,
   credentialProblems,
@@ -20,7 +21,7 @@ import { raftProblems, serverHealthProblems, startProblems } from "./servers.ts"
 import { dataProblems, lossProblems, serviceProblems, volumeProblems } from "./services.ts";
 
 /**
- * All problems, the worst first. The servers' health and the first start come first, since they explain most other problems.
+ * All problems, the worst first. The servers' health, the first start and the causes come first, since they explain most other problems.
  * Alarms follow the problems that they are about.
  */
 export function findProblems(
@@ -30,12 +31,23 @@ export function findProblems(
 ): Problem[] {
   const { services, control } = cluster.sources;
   const { short = [], data = [], losses = [], sweep, start } = control.value ?? {};
+  const { ofServers, ofGroups = [] } = Object.groupBy(
+    causeProblems(control.fresh?.sweep, now),
+    ({ code }) => (code === "servers" ? "ofServers" : "ofGroups"),
+  );
   const others = [
-    ...raftProblems(cluster),
+    ...ofGroups,
+    ...(ofServers ? [] : raftProblems(cluster)),
     ...lossProblems(losses),
     ...deploymentProblems(cluster, now),
     ...volumeProblems(sweep),
-    ...serviceProblems(services.value?.services ?? [], [...cluster.records.values()], short, now),
+    ...serviceProblems(
+      services.value?.services ?? [],
+      [...cluster.records.values()],
+      short,
+      now,
+      currentCauses(sweep, now),
+    ),
     ...platformProblems(cluster),
     ...dataProblems(data),
     ...credentialProblems(cluster, now),
@@ -46,7 +58,7 @@ export function findProblems(
   const isExpected = (problem: Problem): boolean =>
     isFirstStartPending(start) && followsFromFirstStart(problem, cluster.config.name);
   return [
-    ...serverHealthProblems(cluster, now),
+    ...(ofServers ?? serverHealthProblems(cluster, now)),
     ...startProblems(cluster),
     ...others.filter((problem) => !isExpected(problem)),
   ];

@@ -29,6 +29,7 @@ export type ProblemCode =
   | "missing-hook"
   | "setup"
   | "launches"
+  | "group"
   | "sweep"
   | "unwatched"
   | "site"

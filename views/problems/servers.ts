@@ -1,12 +1,6 @@
 import { CODES } from "../../core/contracts/stored/table.ts";
-import {
-  describeLostQuorum,
-  KINDS,
-  NO_LEADER,
-  quorumOf,
-  serverProblems,
-  startTitle,
-} from "../servers.ts";
+import { describeLostQuorum, NO_LEADER } from "../../core/servers/outage.ts";
+import { KINDS, quorumOf, serverProblems, startTitle } from "../servers.ts";
 import { type Cluster, sweepFallback } from "../sources/watch.ts";
 import type { Problem } from "./problem.ts";
 

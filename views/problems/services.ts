@@ -1,5 +1,6 @@
 import type { readDataWarnings } from "../../core/clients/aws/local-data.ts";
 import { jobName } from "../../core/cluster/job-names.ts";
+import type { Cause } from "../../core/contracts/stored/causes.ts";
 import type { DataLoss } from "../../core/contracts/stored/local-data.ts";
 import type { NodeItem } from "../../core/contracts/stored/node-item.ts";
 import { faultsOf, rowKey, type ServiceRow } from "../../core/contracts/stored/services.ts";
@@ -9,7 +10,7 @@ import { listed, quoted } from "../../core/contracts/util/text.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { volumeFaultsOf } from "../../core/health/kept-volumes.ts";
 import { statusOf } from "../../core/nodes/status.ts";
-import { isPlannedStop, lackingSince } from "../../core/services/outages.ts";
+import { causeFor, isPlannedStop, lackingSince } from "../../core/services/outages.ts";
 import { causeOf, failingNodes } from "../failing-nodes.ts";
 import { URGENT } from "../services.ts";
 import type { Problem } from "./problem.ts";
@@ -32,6 +33,7 @@ export function* serviceProblems(
   records: readonly NodeItem[],
   short: readonly ShortService[],
   now: Date,
+  causes: readonly Cause[] = [],
 ): Iterable<Problem> {
   const failing = failingNodes(records);
   const stopped = records.flatMap((each) => statusOf(each).plannedStops);
@@ -57,8 +59,12 @@ export function* serviceProblems(
     if (!phrase || causeOf(row, failing) || isPlannedStop(row, stopped, now)) continue;
     const onlyAwaitsPromotion = row.awaitsPromotion && phrase === PERSISTENT_FAULTS.deployment;
     const id = `${row.namespace}/${row.jobId}`;
+    const cause = causeFor(row, causes);
+    const repair = cause
+      ? { advice: `${cause.title}: see above.`, command: cause.command }
+      : row.repair;
     // A list that an earlier release has stored has no `repair`.
-    const { advice = "", command = `drover services ${quoted(id)}` } = row.repair ?? {};
+    const { advice = "", command = `drover services ${quoted(id)}` } = repair ?? {};
     yield {
       code: "service",
       tone: urgent && !row.mayBeDown ? "bad" : "warn",

@@ -333,7 +333,7 @@ const UNFINISHED_STATUSES: ReadonlySet<InstanceRefreshStatus | undefined> = new 
 ]);
 
 /** Reads only the first page: the newest refreshes come first, and a group runs only one refresh at a time. */
-function runningRefresh(
+export function runningRefresh(
   client: AutoScalingClient,
   group: string,
 ): Promise<InstanceRefresh | undefined> {

@@ -1,7 +1,7 @@
 import { isServerError, isThrottlingError, isTransientError } from "@smithy/core/retry";
 import pRetry from "p-retry";
 import { OutOfTime, onDeadline, secondsLeft } from "../../engine/ports/deadline.ts";
-import { PortError, type PortErrorKind } from "../../engine/ports/index.ts";
+import { ActionDenied, PortError, type PortErrorKind } from "../../engine/ports/index.ts";
 
 const DENIED = new Set([
   "AccessDenied",
@@ -44,6 +44,7 @@ export function toPortError(system: string, action: string, cause: unknown): Por
   const error = cause instanceof Error ? cause : new Error(String(cause), { cause });
   const kind = kindOf(error);
   const message = `${action} ${OUTCOMES[kind]} (${error.name}: ${error.message})${adviceFor(error, kind, action)}`;
+  if (DENIED.has(error.name)) return new ActionDenied(system, action, message, { cause });
   return new PortError(system, kind, message, { cause });
 }
 

@@ -33,9 +33,12 @@ export interface News {
   readonly isLasting?: true;
   /** The event ends a problem of its subject. */
   readonly isEnd?: true;
+  /** Set for a cause, which shares no message with others: what its all-clear says. */
+  readonly saysAtEnd?: string;
 }
 
-const FINISHED = "Nothing is left to do.";
+const FINISHED = "Drover has finished this operation.";
+const ONLY_THIS = "Other problems may remain, and have their own messages.";
 const NO_GROWTH = "Drover does not enlarge the volume by itself.";
 const KEEPS_RUNNING = "Everything keeps running.";
 const STAYS = "The node stays as it is.";
@@ -147,7 +150,7 @@ export const NEWS = {
     },
     "service-down": { says: "no healthy replica", meanwhile: LEAVES_JOB, needsYou: true },
     "service-degraded": { says: "short of replicas", meanwhile: LEAVES_JOB, needsYou: true },
-    "service-recovered": { says: "the outage is over", meanwhile: FINISHED, isEnd: true },
+    "service-recovered": { says: "the outage is over", meanwhile: ONLY_THIS, isEnd: true },
     "node-ineligible": {
       says: "drained or cordoned by somebody else for an hour",
       meanwhile: STAYS,
@@ -159,8 +162,22 @@ export const NEWS = {
         "Further replacements by rules wait for the breaker's window. Healing and other requests go on.",
       needsYou: true,
     },
+    "servers-unusable": {
+      says: "Drover can't use them",
+      saysAtEnd: "Drover can use them again",
+      meanwhile:
+        "Running tasks keep running. Drains and joins that need these servers wait, and without Nomad, Drover would not notice an outage.",
+      needsYou: true,
+    },
+    "group-blocked": {
+      says: "blocked by a permission or a size limit",
+      saysAtEnd: "nothing waits for a permission or a size limit any more",
+      meanwhile: "Drover keeps checking, and does not lift the limit itself.",
+      needsYou: true,
+    },
     "group-short": {
       says: "below the desired capacity",
+      saysAtEnd: "no longer below the desired capacity",
       meanwhile: "Auto Scaling keeps trying to launch instances.",
       needsYou: true,
     },
@@ -181,11 +198,13 @@ export const NEWS = {
     },
     "setup-failing": {
       says: "the setup script fails on new machines",
+      saysAtEnd: "the setup script has changed or succeeded",
       meanwhile: "The running machines keep their allocations.",
       needsYou: true,
     },
     "launches-failing": {
-      says: "still launches the machines that have failed in a roll",
+      says: "new machines fail",
+      saysAtEnd: "a machine has joined, or the launch template has changed",
       meanwhile: "The running machines keep their allocations.",
       needsYou: true,
     },
@@ -207,7 +226,7 @@ export const NEWS = {
       meanwhile: "Older backups keep expiring.",
       needsYou: true,
     },
-    resolved: { says: "the fault is over", meanwhile: FINISHED, isEnd: true },
+    resolved: { says: "the fault is over", meanwhile: ONLY_THIS, isEnd: true },
   },
   Rotation: {
     rotated: { says: "rotated", meanwhile: FINISHED, isEnd: true },
@@ -243,7 +262,7 @@ export const NEWS = {
     },
     done: {
       says: "done",
-      meanwhile: "Nothing is left to do. A cordon or a mode with a duration ends by itself.",
+      meanwhile: "The run has ended. A cordon or a mode with a duration ends by itself.",
       isEnd: true,
     },
     incomplete: {
@@ -271,13 +290,18 @@ export const NEWS = {
 export function newsOf({ "detail-type": type, detail }: DroverEvent): News {
   const outcome = "finding" in detail ? detail.finding : detail.outcome;
   const news: Readonly<Record<string, News>> = NEWS[type];
-  return news[outcome] as News;
+  const says = "ended" in detail && detail.ended && news[detail.ended]?.saysAtEnd;
+  return { ...(news[outcome] as News), ...(says && { says, saysAtEnd: says }) };
 }
 
 /** Whether an event needs an operator, or ends a finding that did. Every receiver gets these. */
 export function isAboutProblem(event: DroverEvent): boolean {
   const { needsYou, isRetried, isEnd } = newsOf(event);
-  if (event["detail-type"] === "Finding" && isEnd) return true;
+  if (event["detail-type"] === "Finding") {
+    // The cause's own messages say it all, except that a job is down.
+    if (event.detail.cause && !event.detail.job) return false;
+    if (isEnd) return true;
+  }
   if (event["detail-type"] === "Outcome") {
     if (event.detail.needsNoAction) return false;
     // Data that survives only in a snapshot is lost when that expires. A run's final message does not list snapshots.

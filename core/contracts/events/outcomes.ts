@@ -68,6 +68,10 @@ export const FINDINGS = [
   "node-ineligible",
   /** A rule of `runbooks.on` asks for more replacements than `heal.breaker` allows. */
   "rule-breaker-open",
+  /** Nomad, Consul or Vault does not answer, is sealed, or has no leader. */
+  "servers-unusable",
+  /** AWS denies an action on a group, or the group's maximum size keeps a job waiting. */
+  "group-blocked",
   /** These name a subject of the sweep's alarm with the same name. */
   "group-short",
   "group-unmanaged",
@@ -95,6 +99,12 @@ export const FindingDetail = z.object({
   why: z.string(),
   /** A command that repairs the problem, or shows details. */
   command: z.string().optional(),
+  /** The finding that explains this one. Its `why`, if given, is the end of this finding's `why`. */
+  cause: z
+    .object({ finding: z.string(), subject: z.string(), why: z.string().optional() })
+    .optional(),
+  /** With `resolved`: the finding that no longer applies. */
+  ended: z.string().optional(),
   /** Many jobs have such a finding now, so they share one message. */
   isOneOfMany: z.boolean().optional(),
   at: Instant,
@@ -129,6 +139,8 @@ export const RunDetail = z.object({
   run: RunId,
   /** The detail-type of the event that requested the run. */
   runbook: z.string(),
+  /** The group that the run works on, if it is about one. */
+  group: z.string().optional(),
   outcome: z.enum(["started", ...RUN_OUTCOMES]),
   /** Why the run was requested, or how it ended. */
   why: z.string(),

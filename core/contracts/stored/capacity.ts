@@ -35,6 +35,8 @@ const WaitingJob = z.object({
   reason: z.string(),
   /** Whether another node would help. */
   nodeHelps: z.enum(["yes", "no", "unknown"]),
+  /** The groups whose new node may help. */
+  helpedBy: z.array(GroupName).optional(),
   /** What Drover is doing about the job, or why it does nothing. */
   detail: z.string(),
   /** The job version to which the following fields apply. */
@@ -101,6 +103,8 @@ const ScalingGroupState = z.object({
   protection: Protection.optional(),
   /** When Drover suspended the group's `AZRebalance`, or found it suspended. Drover does not suspend it again. */
   zoneRebalancingSuspendedAt: Instant.optional(),
+  /** The IAM action whose denial has kept the last pass from setting the size. */
+  deniedAction: z.string().optional(),
   /** The reason for not shrinking that was last written to the journal. */
   notShrinking: z.object({ why: z.string(), at: Instant }).optional(),
   /** The action that Drover would have taken, as last journalled in observe mode. */

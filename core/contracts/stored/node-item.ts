@@ -531,6 +531,8 @@ export const NodeItem = WorkItem.extend({
   later: z.array(IntentItem.readonly()).readonly().optional(),
   /** The previous operation on the node. */
   after: z.object({ flow: z.enum(ALL_FLOWS), outcome: OutcomeItem, at: Instant }).optional(),
+  /** The IAM action, if the latest call that made the operation wait was denied by AWS. */
+  deniedAction: z.string().optional(),
   /** When the current wait ends. A drain derives it from its plan in every pass. */
   deadlineAt: Instant,
   /** Written into the drain's Meta, so that Drover recognizes its own drains. */

@@ -22,6 +22,8 @@ export const NotificationItem = WorkItem.extend({
   several: Subject,
   /** What happened. The text follows the subject's name and a colon. */
   says: z.string(),
+  /** The cause and the repair that the events share. */
+  advice: z.string().optional(),
   /** What Drover does meanwhile, as a sentence. */
   meanwhile: z.string(),
   /** When the message's first and latest events were received. */

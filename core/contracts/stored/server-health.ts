@@ -43,6 +43,8 @@ export const ServerHealth = z.object({
         leader: z.string().optional(),
         /** Why the product's Raft configuration can't be read, such as `Vault has no leader`. */
         why: z.string().optional(),
+        /** Set with `why`, unless the servers only reject Drover's request. */
+        outage: z.enum(["sealed", "no-leader", "no-answer"]).optional(),
         /** The versions that the product's live clients run. */
         clientVersions: z.array(z.string()).readonly().optional(),
       }),

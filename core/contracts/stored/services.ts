@@ -51,7 +51,12 @@ const Problem = z.object({
 export type Problem = z.output<typeof Problem>;
 
 /** What a person can do about a fault. */
-const Repair = z.object({ advice: z.string(), command: z.string() });
+const Repair = z.object({
+  advice: z.string(),
+  command: z.string(),
+  /** The task group lacks a node, so a cause of that takes the place of this advice. */
+  needsNode: z.boolean().optional(),
+});
 export type Repair = z.output<typeof Repair>;
 
 /** Stands for the plugin of a CSI volume that could not be read. */

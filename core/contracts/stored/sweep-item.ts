@@ -1,6 +1,15 @@
 import * as z from "zod";
 import { GroupName, InstanceId, NomadNodeId } from "../ids.ts";
 import { Instant } from "../util/time.ts";
+import {
+  Cause,
+  Denial,
+  FailedJoins,
+  NodeDemand,
+  PendingJoin,
+  QuotedCause,
+  ServersOutage,
+} from "./causes.ts";
 import { SweepReport } from "./table.ts";
 
 /** Which server leads (its address and, for Nomad, its term), and since when. */
@@ -14,6 +23,8 @@ const ShortGroup = z.object({
   since: Instant,
   /** How many of its instances in service had no eligible node at that time. */
   unusable: z.number().optional(),
+  /** Since when it has had too few instances, in service or not. */
+  unlaunchedSince: Instant.optional(),
   /** Identifies the cause that was last written to the history. */
   cause: z.string().optional(),
 });
@@ -29,6 +40,8 @@ const ShortService = z.object({
   group: z.string(),
   short: Period,
   down: Period.optional(),
+  /** Set if its report has quoted a cause: when it last had one. */
+  causeSeenAt: Instant.optional(),
 });
 export type ShortService = z.output<typeof ShortService>;
 
@@ -66,7 +79,9 @@ const UnmanagedGroup = z.object({ group: GroupName, since: Instant });
 export type UnmanagedGroup = z.output<typeof UnmanagedGroup>;
 
 /** A fault whose start was reported, and whose end was not. */
-const ReportedFault = z.object({ finding: z.string(), subject: z.string() });
+const ReportedFault = Cause.pick({ finding: true, subject: true, code: true }).extend({
+  cause: QuotedCause.optional(),
+});
 export type ReportedFault = z.output<typeof ReportedFault>;
 
 /**
@@ -120,6 +135,11 @@ export const SweepMemory = z.object({
   missingGroups: z.array(UnmanagedGroup).readonly().optional(),
   groupsWithoutHook: z.array(UnmanagedGroup).readonly().optional(),
   shortGroups: z.array(ShortGroup).readonly().optional(),
+  serversOutage: ServersOutage.optional(),
+  demands: z.array(NodeDemand).readonly().optional(),
+  denials: z.array(Denial).readonly().optional(),
+  pendingJoins: z.array(PendingJoin).readonly().optional(),
+  failedJoins: z.array(FailedJoins).readonly().optional(),
   shortServices: z.array(ShortService).readonly().optional(),
   /** Since when Nomad has answered, while there was no current list of services. */
   noListSince: Instant.optional(),
@@ -129,7 +149,7 @@ export const SweepMemory = z.object({
     .array(z.object({ metric: z.string(), at: Instant }))
     .readonly()
     .optional(),
-  /** For operators. The next sweep reads only the report's time, its volumes and its failing setup scripts. */
+  /** For operators. The next sweep reads only the report's time, its volumes, its causes and its failing setup scripts. */
   report: SweepReport.optional(),
 });
 export type SweepMemory = z.output<typeof SweepMemory>;

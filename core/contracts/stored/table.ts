@@ -4,6 +4,7 @@ import type { RotationName } from "../config/rotation.ts";
 import { GroupName, InstanceId, NodeId, RunId, TickId } from "../ids.ts";
 import { ALL_FLOWS } from "../names.ts";
 import { Instant } from "../util/time.ts";
+import { Cause } from "./causes.ts";
 import { VolumeReport } from "./kept-volumes.ts";
 import { Mode } from "./mode.ts";
 
@@ -99,7 +100,16 @@ export const SweepReport = z.object({
   /** When the sweep began. */
   at: Instant,
   /** The sources that the sweep could not read, and why. */
-  unread: z.array(z.object({ source: z.string(), why: z.string() })).readonly(),
+  unread: z
+    .array(
+      z.object({
+        source: z.string(),
+        system: z.string().optional(),
+        isOutage: z.boolean().optional(),
+        why: z.string(),
+      }),
+    )
+    .readonly(),
   /** The deployed release. */
   release: z.string().optional(),
   /** The mode of the deployed configuration. */
@@ -109,6 +119,8 @@ export const SweepReport = z.object({
   ageing: z.array(Ageing).readonly().optional(),
   /** The groups that can't launch machines because of their setup script. `why` ends with the repair. */
   failingSetups: z.array(SetupFailure).readonly().optional(),
+  /** Also has those in `failingSetups` and `failedLaunches`. */
+  causes: z.array(Cause).readonly().optional(),
   failedLaunches: z.array(Gap).readonly().optional(),
   missingHooks: z.array(Gap).readonly().optional(),
   coverage: Coverage.optional(),

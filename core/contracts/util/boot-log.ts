@@ -1,4 +1,4 @@
-import { quote } from "./text.ts";
+import { oneLine, quote } from "./text.ts";
 
 /** How many lines of Drover's scripts are kept: a server has three agents that can fail. */
 const MAX_SCRIPT_LINES = 4;
@@ -7,6 +7,16 @@ const MAX_SCRIPT_LINES = 4;
 export function scriptLinesOf(output: string): string[] {
   const lines = quote(output, Number.POSITIVE_INFINITY).match(/\bdrover: .*/g) ?? [];
   return [...new Set(lines.slice(-MAX_SCRIPT_LINES))];
+}
+
+const ERROR = /\b(error|fail(ed|ure|s)?|fatal|panic|exited|denied)\b/i;
+
+/** The last line of a console that reads like an error, or else the last of Drover's scripts, redacted and cut. */
+export function lastErrorIn(output: string): string | undefined {
+  const lines = quote(output, Number.POSITIVE_INFINITY).split("\n");
+  const own = scriptLinesOf(output);
+  const line = [...lines, ...own].findLast((each) => ERROR.test(each)) ?? own.at(-1);
+  return line && oneLine(line, 250);
 }
 
 /** The line that install.sh writes after each attempt of the owner's setup script. */

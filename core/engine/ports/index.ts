@@ -74,6 +74,17 @@ export class PortError extends Error {
   }
 }
 
+/** A policy of AWS does not allow a call. */
+export class ActionDenied extends PortError {
+  /** Such as `autoscaling:SetDesiredCapacity`. */
+  readonly action: string;
+
+  constructor(system: string, action: string, message: string, options?: ErrorOptions) {
+    super(system, "denied", message, options);
+    this.action = action;
+  }
+}
+
 /** Waits until all writes have settled, then throws the first error, if any. */
 export async function awaitAllSettled(writes: readonly Promise<unknown>[]): Promise<void> {
   await Promise.allSettled(writes);

@@ -13,6 +13,7 @@ export function keptRepairOf(group: GroupName, mode: Mode = "act"): Repair {
     ? {
         advice: `${need} See whether that node is being replaced, is cordoned or is full:`,
         command: "drover nodes",
+        needsNode: true,
       }
     : {
         advice: `${need} In the mode ${mode}, Drover does not heal that node or admit its replacement. End the mode, for the group too if it has its own:`,
@@ -32,6 +33,7 @@ export function repairOf(service: ServiceStatus, healthy: number, lacksCapacity:
   const isVersionBroken = allocations.some(
     (each) => each.version === job.version && (startedUnhealthy(each) || each.cause),
   );
+  const ofNode = lacksCapacity && !isVersionBroken && { needsNode: true };
   // No revert is advised if the new version only lacked capacity: its running replicas work, and a revert would replace
   // them.
   if (history?.revertTo !== undefined && (isVersionBroken || healthy === 0)) {
@@ -42,6 +44,7 @@ export function repairOf(service: ServiceStatus, healthy: number, lacksCapacity:
     return {
       advice: `Nomad does not replace the allocations of a failed deployment. Revert to version ${history.revertTo}, the last stable one.${capacity}${prevention}`,
       command: nomad(group, "job revert", group.jobId, history.revertTo),
+      ...ofNode,
     };
   }
   if (hasFailed && type !== "system") {
@@ -51,6 +54,7 @@ export function repairOf(service: ServiceStatus, healthy: number, lacksCapacity:
     return {
       advice: `Nomad does not replace the allocations of a failed deployment. ${submit} the job again. Scaling to the same count resubmits it unchanged.`,
       command: nomad(group, "job scale", group.jobId, group.name, group.count),
+      ...ofNode,
     };
   }
   if (deployment?.status === "paused") {
@@ -70,6 +74,7 @@ export function repairOf(service: ServiceStatus, healthy: number, lacksCapacity:
       advice:
         "Add capacity or change the job, and Nomad places it. To see whether a node would help:",
       command: "drover status --jobs",
+      ...ofNode,
     };
   }
   if (hasFailedReplica && group.rescheduleAttempts === 0 && type !== "system")

@@ -45,7 +45,7 @@ export const CREDENTIAL_ALARMS = {
     of: ["rotate-tokens"],
     metric: METRICS.rotationExpiring,
     ...IN_A_LOOK,
-    means: "A credential is about to expire, and no rotation has replaced it.",
+    means: "A credential has expired or is about to, and no rotation has replaced it.",
     commands: [ROTATIONS],
   },
   "replaced-credential-still-used": {

@@ -52,6 +52,8 @@ export const FUNCTION_ALARMS = {
   "aws-refused": {
     of: [...ALL_FLOWS, "scale-pools"],
     metric: METRICS.awsRefused,
+    // It stays on between two attempts of an operation.
+    withinMinutes: 20,
     means: "AWS refuses one of Drover's calls.",
     commands: [IN_WORK],
   },

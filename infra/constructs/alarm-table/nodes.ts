@@ -172,11 +172,9 @@ export const NODE_ALARMS = {
   },
   "launches-failing": {
     of: ["sweep"],
-    isNeeded: (config) => functionsOf(config).includes("run-runbook"),
     metric: METRICS.launchesFailing,
     withinMinutes: 5,
-    means:
-      "A group still launches the machines that have failed in a roll, so a repair may fail too.",
+    means: "A group's new machines fail, so a repair may fail too.",
     commands: ["drover status"],
   },
   "node-left-pool": {

@@ -18,6 +18,8 @@ import type { Message } from "../notification.ts";
 import { RateLimitedError, type Receiver } from "../work.ts";
 
 interface Connections {
+  /** The deployment's name. */
+  readonly deployment: string;
   readonly secrets: SecretsManagerClient;
   readonly clock: Clock;
   /** Reaches a server on the Internet. */
@@ -59,8 +61,10 @@ function snsReceiver(topicArn: string, connections: Connections): Receiver {
           Action: "Publish",
           Version: "2010-03-31",
           TopicArn: topicArn,
-          Subject: message.title.replace(/[^ -~]/g, "?").slice(0, 99),
-          Message: textOf(message),
+          Subject: subjectOf(message, connections)
+            .replace(/[^ -~]/g, "?")
+            .slice(0, 99),
+          Message: textOf({ ...message, title: subjectOf(message, connections) }),
         }).toString(),
         credentials: await connections.secrets.config.credentials(),
         clock: connections.clock,
@@ -71,9 +75,13 @@ function snsReceiver(topicArn: string, connections: Connections): Receiver {
   };
 }
 
+function subjectOf({ title }: Message, { deployment }: Connections): string {
+  return `[${deployment}] ${title}`;
+}
+
 function textOf({ title, lines, meanwhile, command }: Message): string {
   const reasons = lines.map((line) => `- ${line}`).join("\n");
-  return `${title}\n\n${reasons}\n\nMeanwhile: ${meanwhile}\n\n${command}\n`;
+  return `${title}\n\n${reasons}\n\n${command}\n\nMeanwhile: ${meanwhile}\n`;
 }
 
 const SLACK = "https://slack.com/api/";
@@ -120,7 +128,7 @@ function slackReceiver(
     canUpdate: true,
     pauseSeconds: MIN_UPDATE_INTERVAL_SECONDS,
     async send(message, ts) {
-      const content = slackContent(message);
+      const content = slackContent({ ...message, title: subjectOf(message, connections) });
       if (ts) {
         const { ok, error = "" } = await call("chat.update", { ts, ...content });
         if (ok) return ts;
@@ -155,8 +163,8 @@ function slackContent({ title, lines, meanwhile, command }: Message) {
             style: "bullet",
             elements: lines.map((line) => section(text(line))),
           },
-          section(text(`Meanwhile: ${meanwhile}`)),
           { type: "rich_text_preformatted", elements: [text(command)] },
+          section(text(`Meanwhile: ${meanwhile}`)),
         ],
       },
     ],
@@ -187,7 +195,7 @@ function webhookReceiver(
       const body = JSON.stringify({
         type: "drover.notification",
         timestamp: now.toISOString(),
-        data: message,
+        data: { ...message, deployment: connections.deployment },
       });
       // The id is the same on every retry, so that the receiver can drop duplicates.
       const messageId = `${message.id}-${message.count}`;

@@ -16,12 +16,14 @@ import {
   listGroups,
   putTerminateHook,
   readFailedLaunch,
+  runningRefresh,
 } from "../../../core/clients/aws/auto-scaling.ts";
 import {
   GROUP_TAG,
   IMPAIRED,
   listInstances,
   listStatuses,
+  readConsole,
   readImageDates,
   readInstance,
   readStatus,
@@ -30,7 +32,7 @@ import { sdkCall } from "../../../core/clients/aws/sdk.ts";
 import { TtlCache } from "../../../core/clients/cache.ts";
 import type { GroupInstance } from "../../../core/cluster/ports/aws.ts";
 import { GroupName, InstanceId } from "../../../core/contracts/ids.ts";
-import { isInService } from "../../../core/contracts/lifecycle.ts";
+import { isInService, isTerminating } from "../../../core/contracts/lifecycle.ts";
 import type { Clock } from "../../../core/engine/ports/index.ts";
 import type {
   MarkedInstance,
@@ -52,19 +54,12 @@ export function createSweepGroupsClient(client: AutoScalingClient): SweepGroupsC
     },
     hooks: (group) => describeHooks(client, group),
     putTerminateHook: (group, hook) => putTerminateHook(client, group, hook),
-    whyNotLaunched: (group, since) => whyNotLaunched(client, group, since),
+    whyNotLaunched: (group, since) => readFailedLaunch(client, group, since),
+    async isRefreshing(group) {
+      const { Status } = (await runningRefresh(client, group)) ?? {};
+      return Status === "Pending" || Status === "InProgress";
+    },
   };
-}
-
-async function whyNotLaunched(
-  client: AutoScalingClient,
-  group: GroupName,
-  since: Date,
-): Promise<string> {
-  const why = await readFailedLaunch(client, group, since);
-  return why
-    ? `Auto Scaling says: ${why}`
-    : "Auto Scaling reports no failed launch. Check the group's suspended processes and its lifecycle hooks";
 }
 
 async function readGroup(
@@ -87,14 +82,17 @@ async function readGroup(
       return [member.instanceId, member];
     }),
   );
-  const serving = Instances.filter(
-    (each) => isInService(readMember(name, each)) && each.HealthStatus !== "Unhealthy",
-  ).reduce((sum, { WeightedCapacity = "1" }) => sum + Number(WeightedCapacity), 0);
+  const capacityOf = (counts: (member: GroupInstance) => boolean): number =>
+    Instances.filter(
+      (each) => counts(readMember(name, each)) && each.HealthStatus !== "Unhealthy",
+    ).reduce((sum, { WeightedCapacity = "1" }) => sum + Number(WeightedCapacity), 0);
   return {
     name,
     members: [...members.values()],
     desired,
-    serving,
+    serving: capacityOf(isInService),
+    launched: capacityOf((member) => !isTerminating(member)),
+    maxSize: MaxSize ?? desired,
     isClosed: MaxSize === 0 || Boolean(Status),
   };
 }
@@ -145,6 +143,7 @@ export function createSweepInstancesClient(client: EC2Client): SweepInstancesCli
       return listInstances(client, `tag:${GROUP_TAG}`, groups, states, readInstance);
     },
     byId: (ids) => listInstances(client, "instance-id", ids, [], readInstance),
+    consoleOutput: (id) => readConsole(client, id),
     async addressesInUse(addresses) {
       const states = [{ Name: "instance-state-name", Values: UP }];
       const found = await listInstances(

@@ -10,7 +10,7 @@ import { readNodeRecords } from "../../../core/clients/aws/records.ts";
 import { sdkCall } from "../../../core/clients/aws/sdk.ts";
 import { type HintQueues, queueOf, sendMessages } from "../../../core/clients/aws/sqs.ts";
 import { NodeItem } from "../../../core/contracts/stored/node-item.ts";
-import { RunItem } from "../../../core/contracts/stored/run-item.ts";
+import { groupOfRun, RunItem } from "../../../core/contracts/stored/run-item.ts";
 import { SweepItem, type SweepMemory } from "../../../core/contracts/stored/sweep-item.ts";
 import {
   RUNS_PARTITION,
@@ -28,12 +28,19 @@ export function createSweepRecordsClient(
   client: DynamoDBDocumentClient,
   table: string,
 ): SweepRecordsClient {
+  const readRuns = async (): Promise<RunItem[]> =>
+    allReadable(RunItem, await queryPartition(client, table, RUNS_PARTITION));
   return {
     overdue: (before, limit) => findOverdueTicks(client, table, before, limit),
     records: (ids) => readNodeRecords(client, table, ids),
+    async rolls() {
+      return (await readRuns()).flatMap((run) => {
+        const group = !run.finished && run.known && groupOfRun(run);
+        return group ? { group, hasTrialImage: run.patch?.previous !== undefined } : [];
+      });
+    },
     async cordonedByRolls() {
-      const runs = allReadable(RunItem, await queryPartition(client, table, RUNS_PARTITION));
-      return runs.flatMap(
+      return (await readRuns()).flatMap(
         ({ cordon }) => cordon?.nodes.map(({ nomadNodeId }) => nomadNodeId) ?? [],
       );
     },

@@ -27,7 +27,7 @@ const EXPECTED: Readonly<Record<string, Expected>> = {
     end: "the outage is over.*NAME",
     minutes: 65,
   },
-  group: { start: "below the desired capacity.*NAME", end: `${OVER}group-short.*NAME` },
+  group: { start: ": below the desired capacity.*NAME", end: "no longer below.*group-short.*NAME" },
   "filling volume": { start: "may fill up.*NAME", end: `${OVER}volume-filling.*NAME` },
   "full volume": { start: "nearly full.*NAME", end: `${OVER}volume-full.*NAME` },
   // The harm's end is noticed every quarter of an hour.
@@ -39,8 +39,8 @@ const EXPECTED: Readonly<Record<string, Expected>> = {
   software: { start: "due for an upgrade", end: `${OVER}software-too-old` },
   // These mails tell that patching has stopped, and that it works again in a later weekly window, with whichever image.
   image: {
-    start: "^run patch:\\S+ stopped",
-    end: "^run patch:\\S+ done",
+    start: "^\\S+ Patching \\S+ stopped",
+    end: "^\\S+ Patching \\S+ done",
     mayEndEarly: true,
     lateMinutes: 7 * 1_440,
   },

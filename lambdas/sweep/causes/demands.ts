@@ -1,0 +1,31 @@
+import type { CapacityItem } from "../../../core/contracts/stored/capacity.ts";
+import type { NodeDemand } from "../../../core/contracts/stored/causes.ts";
+import { rowKey, type ServiceList } from "../../../core/contracts/stored/services.ts";
+import { earlier } from "../../../core/contracts/util/time.ts";
+
+/** Limits the sweep's item. */
+const MAX_DEMANDS = 100;
+
+/**
+ * The task groups that a new node may help. Nomad drops a service's blocked evaluation at its progress deadline, so a service
+ * stays listed for as long as it lacks a node.
+ * @param capacity undefined, like `list`, unless it is current.
+ */
+export function demandsOf(
+  before: readonly NodeDemand[],
+  capacity: CapacityItem | undefined,
+  list: ServiceList | undefined,
+): readonly NodeDemand[] {
+  if (!capacity) return before;
+  const rows = new Map(list?.services.map((row) => [rowKey(row), row]));
+  const lasting = before.filter((each) => rows.get(rowKey(each))?.repair?.needsNode);
+  const demands = new Map(lasting.map((each) => [rowKey(each), each]));
+  for (const { namespace, jobId, taskGroup, since, nodeHelps, helpedBy = [] } of capacity.jobs) {
+    const ref = { namespace, jobId, group: taskGroup };
+    const began = earlier(since, demands.get(rowKey(ref))?.since ?? since);
+    demands.set(rowKey(ref), { ...ref, since: began, helpedBy, isCertain: nodeHelps === "yes" });
+  }
+  return [...demands.values()]
+    .filter((each) => each.helpedBy.length > 0 && !rows.get(rowKey(each))?.mayBeDown)
+    .slice(0, MAX_DEMANDS);
+}

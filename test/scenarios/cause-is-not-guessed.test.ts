@@ -1,0 +1,171 @@
+// When failed joins are a group's fault, and when an outage quotes a cause.
+import { expect, it } from "vitest";
+import { METRICS } from "../../core/contracts/names.ts";
+import { FIRST_START_ITEM } from "../../core/contracts/stored/first-start.ts";
+import { outsideGate } from "../helpers/gate.ts";
+import { attached, created, NO_NOMAD, type Stage } from "../helpers/incidents.ts";
+import { SHIPPED } from "../helpers/whole-cluster.ts";
+
+const matching = (...patterns: RegExp[]) => patterns.map((each) => expect.stringMatching(each));
+
+function lose({ aws, group }: Stage, count = 1): void {
+  for (const id of [...group.members.keys()].slice(0, count)) aws.ec2.terminate(id);
+}
+
+function failLaunches({ setImage }: Stage, count: number): void {
+  const launched = new Set<string>();
+  setImage({
+    failure: (_, id) => ([...launched.add(id)].indexOf(id) < count ? NO_NOMAD.failure : undefined),
+  });
+}
+
+async function withWiki(): Promise<Stage> {
+  const stage = await created();
+  stage.run("wiki");
+  await stage.pass(2);
+  return stage;
+}
+
+it("a group without a launch hook reports its second failed join once, and the next join", async () => {
+  const stage = await attached();
+  failLaunches(stage, 3);
+  lose(stage);
+  expect(await stage.mailsWithin(90)).toEqual(
+    matching(/2 new machines of clients did not join/, /A new machine has joined/),
+  );
+  expect(stage.hasCounted(METRICS.launchesFailing)).toBe(true);
+});
+
+it("a cut network is one mail, and its end another", async () => {
+  const { world, mailsWithin } = await created();
+  world.servers.unreachable.add(world.leader);
+  expect(await mailsWithin(15)).toEqual(
+    matching(/security groups.*:\n\ndrover doctor\n\nMeanwhile/),
+  );
+  world.servers.unreachable.clear();
+  world.aws.faults.deny("ec2:DescribeSpotInstanceRequests");
+  expect(await mailsWithin(5)).toEqual(matching(/can use them again/));
+});
+
+it.each([
+  [0, created],
+  [1, withWiki],
+])("a terminated node with %i services has as many mails", async (count, start) => {
+  const stage = await start();
+  lose(stage);
+  await stage.pass(10);
+  expect(stage.aws.mails).toHaveLength(count);
+});
+
+outsideGate(() => {
+  it.each([
+    ["one bad machine", 1, 1],
+    ["two bad machines beside a good one", 2, 3],
+  ])("no mail for %s", async (_, failures, lost) => {
+    const stage = await attached();
+    failLaunches(stage, failures);
+    lose(stage, lost);
+    expect((await stage.mailsWithin(70)).join()).not.toContain("new machines fail");
+    expect(stage.hasCounted(METRICS.launchesFailing)).toBe(false);
+  });
+
+  it("in observe and without healing, the mail offers to cancel a refresh, and nobody is paged", async () => {
+    const stage = await attached({ mode: "observe" }, { heal: { enabled: false } });
+    stage.setImage(NO_NOMAD);
+    lose(stage, 2);
+    await stage.pass(10);
+    stage.aws.autoScaling.startInstanceRefresh("clients");
+    expect(await stage.mailsWithin(8)).toContainEqual(
+      expect.stringContaining(
+        "Cancel it first:\n\naws autoscaling cancel-instance-refresh --auto-scaling-group-name clients",
+      ),
+    );
+    stage.aws.faults.deny("autoscaling:DescribeAutoScalingGroups");
+    await stage.pass(3);
+    expect(stage.hasCounted(METRICS.launchesFailing)).toBe(false);
+  });
+
+  it("joins that fail while the servers are away do not count", async () => {
+    const stage = await withWiki();
+    stage.world.servers.unreachable.add(stage.world.leader);
+    lose(stage);
+    const mails = await stage.mailsWithin(45);
+    expect(mails[0]).toContain("Nomad does not answer");
+    expect(mails.join()).not.toContain("below the desired");
+    stage.world.servers.unreachable.clear();
+    await stage.pass(30);
+    expect(stage.hasCounted(METRICS.launchesFailing)).toBe(false);
+  });
+
+  it("nor do joins during a pause", async () => {
+    const stage = await withWiki();
+    stage.world.table.put({ pk: "control", sk: "mode", mode: "pause" });
+    lose(stage);
+    await stage.pass(40);
+    expect(stage.hasCounted(METRICS.launchesFailing)).toBe(false);
+  });
+
+  it("a restore is no fault of the servers, and another reason is another mail", async () => {
+    const { world, mailsWithin } = await created();
+    const start = { ...FIRST_START_ITEM, version: 1, completedAt: world.clock.now().toISOString() };
+    world.table.put({ ...start, restoring: "servers" });
+    world.servers.sealed.add(world.leader);
+    expect(await mailsWithin(8)).toEqual([]);
+    world.table.put(start);
+    expect(await mailsWithin(2)).toEqual(matching(/Vault is sealed/));
+    world.servers.unreachable.add(world.leader);
+    expect(await mailsWithin(6)).toEqual(matching(/Vault does not answer/));
+  });
+
+  it("a quorum that is lost for good names the recovery", async () => {
+    const { world, mailsWithin } = await created(SHIPPED.production());
+    for (const id of world.members().slice(1)) world.aws.ec2.terminate(id);
+    expect((await mailsWithin(8))[0]).toMatch(/lost for good.*\n\ndrover recover/);
+  });
+
+  it("a sealed Vault does not hide a lack of capacity, and jobs with one cause share a mail", async () => {
+    const stage = await withWiki();
+    stage.run("web", { memoryMb: 100 });
+    await stage.pass(2);
+    stage.world.servers.sealed.add(stage.world.leader);
+    stage.aws.autoScaling.setLacksCapacity(stage.group.name);
+    lose(stage);
+    const outage = (await stage.mailsWithin(20)).at(-1);
+    expect(outage).toMatch(/2 services: no healthy replica/);
+    expect(outage.match(/sufficient capacity|sealed/g)).toEqual(["sufficient capacity"]);
+  });
+
+  it.each([
+    ["a bad release", "wiki", { image: "2", fault: "pull" }, /Failed to pull.*nomad job revert/s],
+    ["a job that fits no node", "huge", { memoryMb: 900_000 }, /huge has been down/],
+  ])("%s keeps its own advice while EC2 has no capacity", async (_, id, job, advice) => {
+    const { aws, group, run, pass, mailsWithin } = await withWiki();
+    aws.autoScaling.setLacksCapacity(group.name);
+    group.minSize = 2;
+    aws.autoScaling.setDesiredCapacity(group.name, 2);
+    await pass(25);
+    run(id, job);
+    const mails = await mailsWithin(20);
+    expect(mails).toEqual(matching(advice));
+    expect(mails[0]).not.toContain("sufficient capacity");
+  });
+
+  it("an outage that outlives its cause is reported again, with its own advice", async () => {
+    const { aws, group, run, mailsWithin } = await attached();
+    for (const id of ["a", "b", "c", "wiki"]) run(id);
+    expect(await mailsWithin(20)).toEqual(
+      matching(/maximum of 3/, /wiki has been down.*maximum of 3/s),
+    );
+    group.maxSize = 4;
+    aws.autoScaling.setDesiredCapacity(group.name, 4);
+    expect(await mailsWithin(30)).toEqual(
+      matching(/no longer keeps/, /no longer explains it.*nomad job scale/s),
+    );
+  });
+
+  it("a pool that grows to its maximum, and fits its jobs, sends nothing", async () => {
+    const { nomad, mailsWithin } = await withWiki();
+    nomad.scaleJob(nomad.serving("wiki")[0].job, 3);
+    expect([await mailsWithin(30), nomad.serving("wiki").length]).toEqual([[], 3]);
+  });
+});
