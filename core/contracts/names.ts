@@ -132,7 +132,7 @@ export const METRICS = {
   volumeUnusable: "VolumesUnusable",
   volumeBackupTooOld: "VolumeBackupsTooOld",
   setupFailing: "SetupScriptsFailing",
-  /** A group still launches the machines that have failed in a roll. */
+  /** A group's new machines fail to join, or have failed in a roll. */
   launchesFailing: "LaunchesFailing",
   /** The sweep could not read one of its sources. */
   sweepBlind: "SweepSourcesUnread",

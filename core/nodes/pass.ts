@@ -9,7 +9,7 @@ import type { GroupName, NodeId } from "../contracts/ids.ts";
 import { InstanceId } from "../contracts/ids.ts";
 import type { Lifecycle } from "../contracts/lifecycle.ts";
 import { type FlowName, METRICS, type MetricName } from "../contracts/names.ts";
-import { CODES, CODES, type Withheld } from "../contracts/stored/table.ts";
+import { CODES, type Withheld } from "../contracts/stored/table.ts";
 import { redact } from "../contracts/util/text.ts";
 import { addSeconds, earlier, later, secondsBetween } from "../contracts/util/time.ts";
 import { hasKeptData, policyForNode } from "../data/task-group.ts";

@@ -198,7 +198,7 @@ outsideGate(() => {
       world.alarmStates("join-breaker-open"),
       world.mails.map(({ subject }) => subject),
     ];
-    const start = "shop-default: below the desired capacity";
+    const start = "[shop] shop-default: new machines fail";
     world.setImage("default", { failure: () => ({ kind: "no-nomad" }) });
     world.aws.autoScaling.terminateInstance(world.serving()[0], false);
     await world.clock.advance(4 * 3_600);
@@ -209,7 +209,7 @@ outsideGate(() => {
     await world.clock.advance(1_500);
     expect(heard()).toEqual([
       ["ALARM", "OK"],
-      [start, "shop-default: the fault is over"],
+      [start, "[shop] shop-default: a machine has joined, or the launch template has changed"],
     ]);
   });
 });

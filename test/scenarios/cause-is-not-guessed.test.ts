@@ -97,7 +97,18 @@ outsideGate(() => {
     expect(stage.hasCounted(METRICS.launchesFailing)).toBe(false);
   });
 
-  it("nor do joins during a pause", async () => {
+  it("joins that are given up early count too", async () => {
+    const stage = await created(
+      SHIPPED.init().replace("maxSize: 3", "$&\n      join: { timeoutSeconds: 200 }"),
+    );
+    stage.setImage(NO_NOMAD);
+    lose(stage);
+    expect(await stage.mailsWithin(11)).toEqual(
+      matching(/2 new machines of shop-default did not join/),
+    );
+  });
+
+  it("joins during a pause do not count", async () => {
     const stage = await withWiki();
     stage.world.table.put({ pk: "control", sk: "mode", mode: "pause" });
     lose(stage);

@@ -293,7 +293,7 @@ describe("the limits of healing", () => {
     await world.clock.advance(720);
     expect(inName(world)).toEqual(old);
     expect(await complaints(world)).toEqual([
-      ...["Consul", "Vault", "Nomad"].map((title) => `${title} has no leader`),
+      ...["Consul", "Vault", "Nomad"].map((title) => `${title} does not answer`),
       ...old.map((id) => expect.stringContaining(`${id}: its Consul does not answer`)),
     ]);
     // The last one is slower than the others.

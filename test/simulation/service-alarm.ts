@@ -35,7 +35,7 @@ function downUnnoticed(world: World, broken: Broken): void {
   watchOutages(world, (job, outage) => {
     if (!isOn("sweep-source-unread") && !isOn("sweep-not-running")) outage.minutes += 1;
     // A mail names a job in its subject, before a reason, or in its list.
-    const named = new RegExp(`^(- )?${job}:|^- also:.* ${job}(,|$)`, "m");
+    const named = new RegExp(`^(- |\\[\\S+\\] )?${job}:|^- also:.* ${job}(,|$)`, "m");
     const latest = mails.findLast(({ text }) => named.test(text));
     const isKnown = latest?.subject.endsWith("no healthy replica") && isOn("service-down");
     const down = `${job} has been down since ${outage.since.toISOString()}`;

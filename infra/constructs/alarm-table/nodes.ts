@@ -1,5 +1,4 @@
 import { setupsOf } from "../../../core/contracts/config/cluster.ts";
-import { functionsOf } from "../../../core/contracts/config/index.ts";
 import { hasKeptVolumes } from "../../../core/contracts/config/volumes.ts";
 import { FLOW_NAMES, METRICS } from "../../../core/contracts/names.ts";
 import { ALL_ENDED, type AlarmTable, ENDED, IN_WORK, OUTAGE, SINGLE_COUNT } from "./entry.ts";

@@ -33,6 +33,7 @@ const WRITING_TESTS = {
   "scenarios/kept-handover":
     "if it was seen empty|is left behind without proof|the owner reads its error",
   "scenarios/failed-roll-is-reported": "the owner is paged until a machine joins",
+  "scenarios/cause-of-ten-incidents": "a bad image, created",
   "scenarios/shared-node-id": "both instances are a problem",
   "scenarios/zone-returns": "a suspension that Drover finds",
   "servers/protection": "an owner's protection stays",
@@ -46,6 +47,7 @@ const WRITTEN_FIELDS = [
   "failingSetups",
   "seenEmptyAt",
   "failedLaunches",
+  "failedJoins",
   "sharedNodes",
   "zoneRebalancingSuspendedAt",
   "isReleased",
