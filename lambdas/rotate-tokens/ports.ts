@@ -122,7 +122,7 @@ export interface RotationPorts {
   readonly queue: { send(message: RotationMessage, afterSeconds: number): Promise<void> };
   readonly journal: { write(lines: readonly RotationLine[]): Promise<void> };
   /** Stores the latest expiry check of the credentials that are not rotated. Throws a `PortError` of system `dynamodb`. */
-  readonly watch: { put(seen: WatchItem): Promise<void> };
+  readonly watch: { get(): Promise<WatchItem | undefined>; put(seen: WatchItem): Promise<void> };
   /** Publishes rotation events on Drover's EventBridge bus. */
   readonly news: { tell(news: RotationDetail): Promise<void> };
   readonly control: Control;

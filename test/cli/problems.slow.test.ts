@@ -7,6 +7,7 @@ import { formatScreen } from "../../cli/screen.ts";
 import { statusOf } from "../../console/server/status.ts";
 import { createLossLog } from "../../core/clients/aws/local-data.ts";
 import { readConfigFile } from "../../core/contracts/config/file.ts";
+import { rowKey } from "../../core/contracts/stored/services.ts";
 import { WATCH_ITEM } from "../../core/contracts/stored/table.ts";
 import { DEFAULT_LOCAL_CONFIG } from "../../local/stack/config.ts";
 import { startLocalStack } from "../../local/stack/stack.ts";
@@ -181,4 +182,30 @@ it("an unfinished first start hides the alarms that follow from it, but not thos
   Object.assign(cluster.sources, { alarms: { value } });
   const alarms = findProblems(cluster, [], new Date()).filter(({ code }) => code === "alarm");
   expect(alarms.map(({ subject }) => subject.id).sort()).toEqual(causes);
+});
+
+it("causes come first, and neither their symptoms nor unread sources repeat them", async () => {
+  const cluster = readOnlyCluster(readConfigFile(file), connectTable(undefined), environment);
+  await Promise.all([cluster.sources.control.refresh(), cluster.sources.deadLetters.refresh()]);
+  const row = { namespace: "default", jobId: "wiki", group: "app", healthy: 0, desired: 1 };
+  const repair = { advice: "Add capacity.", command: "drover status --jobs", needsNode: true };
+  const services = [{ ...row, repair, problems: [{ code: "down", text: "it is down" }] }];
+  const causes = [
+    { finding: "servers-unusable", title: "Servers", why: "Cut off.", command: "a" },
+    { finding: "group-short", title: "EC2", why: "None.", command: "b", taskGroups: [rowKey(row)] },
+  ];
+  const unread = ["nomad", "nomad", "consul", "consul"].map((system) => ({
+    system,
+    source: system,
+    why: "no",
+    isOutage: system === "nomad",
+  }));
+  Object.assign(cluster.sources.control.value, { sweep: { at: new Date(), causes, unread } });
+  Object.assign(cluster.sources, { services: { value: { services } } });
+  const problems = findProblems(cluster, [], new Date());
+  expect(problems.slice(0, 2).map(({ title }) => title)).toEqual(["Servers", "EC2"]);
+  expect(problems.filter(({ code }) => code === "sweep" || code === "service")).toMatchObject([
+    { why: "Drover's request for consul and 1 other failed: no." },
+    { why: "Group app: it is down. EC2: see above.", command: "b" },
+  ]);
 });

@@ -109,9 +109,9 @@ export class Notifying {
     for (const nodeId of ids) this.tell("Outcome", { nodeId, outcome, ...rest });
   }
 
-  /** The titles of the messages in Slack. */
+  /** The titles of the messages in Slack, without the deployment's name. */
   titles(): string[] {
-    return [...this.slack.messages.values()].map(({ lines }) => lines[0] ?? "");
+    return [...this.slack.messages.values()].map(({ lines }) => lines[0].replace(/^\[\S+\] /, ""));
   }
 
   #transportTo(address: string) {

@@ -74,7 +74,7 @@ outsideGate(() => {
     stage.setImage(NO_NOMAD);
     lose(stage, 2);
     await stage.pass(10);
-    stage.aws.autoScaling.startInstanceRefresh("clients");
+    stage.aws.autoScaling.refreshes.start("clients");
     expect(await stage.mailsWithin(8)).toContainEqual(
       expect.stringContaining(
         "Cancel it first:\n\naws autoscaling cancel-instance-refresh --auto-scaling-group-name clients",

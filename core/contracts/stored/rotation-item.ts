@@ -201,6 +201,8 @@ const WatchedItem = z.object({
     /** The credential's server was unavailable. */
     "unseen",
   ]),
+  /** With `unseen`: the credential was dead or expiring when it was last seen. */
+  hadProblem: z.boolean().optional(),
   createdAt: Instant.optional(),
   /** @default never */
   expiresAt: Instant.optional(),

@@ -1,6 +1,11 @@
 import type { EventBridgeClient } from "@aws-sdk/client-eventbridge";
 import type { SQSClient } from "@aws-sdk/client-sqs";
-import { type DynamoDBDocumentClient, PutCommand, paginateQuery } from "@aws-sdk/lib-dynamodb";
+import {
+  type DynamoDBDocumentClient,
+  GetCommand,
+  PutCommand,
+  paginateQuery,
+} from "@aws-sdk/lib-dynamodb";
 import { createVersionedRecords } from "../../../core/clients/aws/dynamodb.ts";
 import { putEvent } from "../../../core/clients/aws/event-bridge.ts";
 import { createJournalWriter, type JournalOptions } from "../../../core/clients/aws/records.ts";
@@ -93,6 +98,11 @@ export function createWatchRecord(
   table: string,
 ): RotationPorts["watch"] {
   return {
+    async get() {
+      const command = new GetCommand({ TableName: table, Key: WATCH_ITEM });
+      const { Item } = await sdkCall("dynamodb", "dynamodb:GetItem", () => client.send(command));
+      return Item && allReadable(WatchItem, [Item])[0];
+    },
     async put(seen) {
       const Item = { ...toStored(encode(WatchItem, seen)), ...WATCH_ITEM };
       const command = new PutCommand({ TableName: table, Item });
