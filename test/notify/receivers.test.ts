@@ -19,8 +19,8 @@ describe("people hear", () => {
     await world.clock.advance(60);
     expect(world.titles().toSorted()).toEqual([
       `${ID} of nomad-clients: needs you`,
-      "run OPS-412: done",
-      "run OPS-412: started",
+      "Drain Nodes: done",
+      "Drain Nodes: started",
     ]);
   });
 
