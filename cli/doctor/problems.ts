@@ -13,6 +13,7 @@ const ABOUT: Readonly<Record<ProblemCode, string>> = {
   "missing-group": "deployment",
   "missing-hook": "deployment",
   launches: "deployment",
+  group: "deployment",
   setup: "deployment",
   sweep: "sweep",
   unwatched: "nodes",

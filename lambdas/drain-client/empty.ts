@@ -50,7 +50,7 @@ export const awaitEmpty: DrainStep = {
     if (neverJoined) advance(pass, { emptyAt: pass.now, arrivedAt: pass.now });
     if (!node) return next;
     if (pass.instanceGone && !(drain ?? movingSince)) {
-      if (await orUnread(pass, wasIdle(pass, node))) advance(pass, { emptyAt: pass.now });
+      if (await orUnread(pass, readIdle(pass, node))) advance(pass, { emptyAt: pass.now });
       return next;
     }
     const isInstanceOff = pass.instanceGone || (isDownOrDisconnected(node) && (await isOff(pass)));
@@ -68,6 +68,7 @@ export const awaitEmpty: DrainStep = {
     }
     if (verdict) return waitOrGiveUp(pass, verdict.why, verdict.detail);
     if (isInstanceOff) return checkLastSeen(pass, allocations);
+    if (pass.instanceEnds && wasIdle(pass, allocations)) return checkLastSeen(pass, []);
     const began = pass.now;
     const result = await checkAllocations(pass, await watchLastTasks(pass, node, allocations));
     const hasWatched = secondsBetween(began, pass.now) >= WATCH_SECONDS;
@@ -81,10 +82,14 @@ export const awaitEmpty: DrainStep = {
 /** A task that has ended this shortly before Drover heard of a shutdown may have been killed by it. */
 const SHUTDOWN_SECONDS = 300;
 
-/** Whether only system jobs ran on a node whose instance has ended without a drain. */
-async function wasIdle(pass: DrainPass, node: NomadNode): Promise<boolean> {
+async function readIdle(pass: DrainPass, node: NomadNode): Promise<boolean> {
   if (await pass.ports.nomad.hiddenNamespaces()) return false;
-  return (await readAllocations(pass, node.id)).every(
+  return wasIdle(pass, await readAllocations(pass, node.id));
+}
+
+/** Whether only system jobs ran on a node whose instance does not wait for a drain. */
+function wasIdle(pass: DrainPass, allocations: readonly Allocation[]): boolean {
+  return allocations.every(
     (each) =>
       each.jobType === "system" ||
       (hasEnded(each) && secondsBetween(each.changedAt, pass.record.createdAt) > SHUTDOWN_SECONDS),

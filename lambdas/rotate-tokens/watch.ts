@@ -322,6 +322,12 @@ async function checkOwnCredentials(
   { within, watch, news, metrics, clock }: RotationPorts,
 ): Promise<readonly unknown[]> {
   const errors: unknown[] = [];
+  const before = await watch.get().catch((error: unknown) => void errors.push(error));
+  const troubled = before?.credentials.filter(({ state, hadProblem }) =>
+    state === "unseen" ? hadProblem : state !== "lives",
+  );
+  const hadProblem = (one: Watched): boolean =>
+    troubled?.some(({ name }) => name === one.name) ?? false;
 
   async function check(one: Watched): Promise<WatchedItem> {
     const lifetime = await one.look();
@@ -329,6 +335,10 @@ async function checkOwnCredentials(
     const { createdAt, expiresAt } = lifetime ?? {};
     const seen = { ...(createdAt && { createdAt }), ...(expiresAt && { expiresAt }) };
     const problem = expiryProblemOf(one, lifetime, at.getTime());
+    if (!problem && hadProblem(one)) {
+      const why = `${one.what} has been replaced or renewed, and is valid`;
+      await news.tell({ name: one.name, outcome: "rotated", why, at });
+    }
     if (!problem) return { ...itemOf(one), ...seen, state: "lives" };
     const why = `${problem.why}: ${one.fix}`;
     metrics.count(METRICS.rotationExpiring);
@@ -346,7 +356,12 @@ async function checkOwnCredentials(
             ? error.message
             : "a bug in Drover: see the log of rotate-tokens";
         const why = `can't check the expiry of ${one.what}: ${reason}`;
-        return { ...itemOf(one), state: "unseen", why };
+        return {
+          ...itemOf(one),
+          state: "unseen",
+          why,
+          ...(hadProblem(one) && { hadProblem: true }),
+        };
       }),
     ),
   );

@@ -27,6 +27,7 @@ export async function attached(settings = {}, policies = {}): Promise<Stage> {
   const world = new AttachedCluster({ ...parse(file), groups, ...settings });
   const counted = new Set<string>();
   new Functions(world, { put: (_, metric, value) => value && counted.add(metric) }, false);
+  for (const name of ["server-2", "server-3"]) world.nomad.servers.start(name);
   await world.deploy();
   const resources = { cpu: 5_000, memoryMb: 6_700, diskMb: 42_000 };
   return {

@@ -131,7 +131,7 @@ it.each([
   [
     "patching that a later run completes",
     [run(PATCH, "incomplete"), run("patch:other:1", "done"), run("patch:nomad-clients:2", "done")],
-    ["without completing", "nomad-clients:2: done"],
+    ["without completing", "Patching: done"],
   ],
 ])("the alarms' addresses get each problem and its end, for %s", async (_, events, subjects) => {
   const world = new Notifying({ config });

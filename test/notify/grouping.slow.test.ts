@@ -22,7 +22,7 @@ describe("many events of the same kind", () => {
       ...ids.slice(0, 5).map((id) => `${id}: so it was`),
       "and 195 more since 00:00 UTC",
     ]);
-    expect(message?.lines.at(-1)).toBe("drover outcomes --since 24h --all");
+    expect(message?.lines.at(-2)).toBe("drover outcomes --since 24h --all");
     // It takes 400 s, with one change a minute.
     expect(message?.changes).toBeGreaterThan(3);
     expect(message?.changes).toBeLessThan(9);
@@ -76,7 +76,7 @@ describe("many events of the same kind", () => {
     await world.clock.advance(3_600);
     const subjects = world.requests.map(({ body }) => new URLSearchParams(body).get("Subject"));
     expect(subjects).toHaveLength(2);
-    expect(subjects[1]).toBe(`300 nodes of nomad-clients: ${DRAINED}`);
+    expect(subjects[1]).toBe(`[test] 300 nodes of nomad-clients: ${DRAINED}`);
   });
 
   it("about a run or a credential are told each time that something has changed", async () => {
@@ -89,10 +89,10 @@ describe("many events of the same kind", () => {
       await world.clock.advance(1_200);
     }
     expect(world.titles().sort()).toEqual([
+      "Roll Group: stopped before its end",
+      "Roll Group: stopped before its end",
       "nomad.tokenSecret: the credential is about to expire",
       "nomad.tokenSecret: the credential is missing, has expired, or is unknown to its server",
-      "run a: stopped before its end",
-      "run a: stopped before its end",
     ]);
   });
 

@@ -18,9 +18,9 @@ describe("people hear", () => {
     world.tell("Run", { ...RUN, outcome: "done", why: "1 of 1 nodes" });
     await world.clock.advance(60);
     expect(world.titles().toSorted()).toEqual([
-      `${ID} of nomad-clients: needs you`,
       "Drain Nodes: done",
       "Drain Nodes: started",
+      `${ID} of nomad-clients: needs you`,
     ]);
   });
 
@@ -40,12 +40,12 @@ describe("people hear", () => {
     await world.clock.advance(60);
     expect([...world.slack.messages.values()]).toEqual([
       {
-        text: `${ID} of nomad-clients: needs you`,
+        text: `[test] ${ID} of nomad-clients: needs you`,
         lines: [
-          `${ID} of nomad-clients: needs you`,
+          `[test] ${ID} of nomad-clients: needs you`,
           "so it was",
-          "Meanwhile: Drover changes nothing about the node.",
           `drover history ${ID}`,
+          "Meanwhile: Drover changes nothing about the node.",
         ],
         changes: 0,
       },
@@ -62,7 +62,7 @@ describe("what others have written", () => {
     world.tell("Finding", { finding: "instance-refresh", group: "<!here>", why: HOSTILE });
     await world.clock.advance(60);
     const [message] = world.slack.messages.values();
-    expect(message?.text).toBe("&lt;!here&gt;: an instance refresh did not succeed");
+    expect(message?.text).toBe("[test] &lt;!here&gt;: an instance refresh did not succeed");
     expect(message?.lines[1]).toBe(
       "<!channel> <https://evil|click> `rm` *bold* gnp.exe [redacted]",
     );
@@ -93,7 +93,7 @@ describe("what others have written", () => {
     world.tell("Finding", { finding: "instance-refresh", group, why: HOSTILE });
     await world.clock.advance(60);
     const fields = new URLSearchParams(world.requests[0]?.body);
-    expect(fields.get("Subject")).toMatch(/^Z\?rich Bcc: x{87}$/);
+    expect(fields.get("Subject")).toMatch(/^\[test\] Z\?rich Bcc: x{80}$/);
     expect(fields.get("TopicArn")).toBe(TOPIC);
   });
 });

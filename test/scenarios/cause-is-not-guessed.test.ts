@@ -54,7 +54,7 @@ it.each([
   const stage = await start();
   lose(stage);
   await stage.pass(10);
-  expect(stage.aws.mails).toHaveLength(count);
+  expect(stage.aws.mails, stage.aws.mails[0]?.text).toHaveLength(count);
 });
 
 outsideGate(() => {
@@ -73,9 +73,11 @@ outsideGate(() => {
     const stage = await attached({ mode: "observe" }, { heal: { enabled: false } });
     stage.setImage(NO_NOMAD);
     lose(stage, 2);
-    await stage.pass(10);
+    await stage.pass(5);
+    // The model's refresh has no warm-up, and would be over at once.
+    stage.aws.autoScaling.setLacksCapacity("clients");
     stage.aws.autoScaling.refreshes.start("clients");
-    expect(await stage.mailsWithin(8)).toContainEqual(
+    expect(await stage.mailsWithin(25)).toContainEqual(
       expect.stringContaining(
         "Cancel it first:\n\naws autoscaling cancel-instance-refresh --auto-scaling-group-name clients",
       ),
@@ -162,15 +164,14 @@ outsideGate(() => {
   });
 
   it("an outage that outlives its cause is reported again, with its own advice", async () => {
-    const { aws, group, run, mailsWithin } = await attached();
+    const { group, run, mailsWithin } = await attached();
     for (const id of ["a", "b", "c", "wiki"]) run(id);
     expect(await mailsWithin(20)).toEqual(
       matching(/maximum of 3/, /wiki has been down.*maximum of 3/s),
     );
     group.maxSize = 4;
-    aws.autoScaling.setDesiredCapacity(group.name, 4);
     expect(await mailsWithin(30)).toEqual(
-      matching(/no longer keeps/, /no longer explains it.*nomad job scale/s),
+      matching(/no longer keeps/, /no longer explains it.*Add capacity/s),
     );
   });
 

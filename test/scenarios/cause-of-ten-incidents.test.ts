@@ -32,7 +32,7 @@ const INCIDENTS: Record<string, Incident> = {
       };
     },
     first: /did not join.*ami-.*nomad\.service.*return to the former one.*:\n\ndrover history i-/s,
-    end: /Only its next launch will show/,
+    end: /Only its next launch will show|A new machine has joined/,
   },
   "no capacity in EC2": {
     strike({ aws, group, hostOf }) {
@@ -136,10 +136,6 @@ async function play({ strike, first, end }: Incident, stage: Stage): Promise<voi
   const during = await mailsWithin(70);
   repair();
   const after = await mailsWithin(45);
-  (await import("node:fs")).appendFileSync(
-    "/tmp/w/116-mails",
-    `\n#### ${expect.getState().currentTestName}\n${stage.aws.mails.map((m) => `${m.at.toISOString().slice(11, 16)} ${m.text.replace(/\n+/g, " | ").replace(/Meanwhile.*/, "")}`).join("\n")}`,
-  ); // DEBUG
   expect(stage.causes()).toEqual([]);
   if (!first) return expect([...during, ...after]).toEqual([]);
 
@@ -148,6 +144,7 @@ async function play({ strike, first, end }: Incident, stage: Stage): Promise<voi
   expect(during.join()).not.toMatch(/Add capacity|suspended processes|no longer applies/);
   const subjects = during.map((text) => text.split("\n")[0]);
   expect(subjects).toEqual([...new Set(subjects)].filter((each) => each.startsWith("[shop] ")));
+  expect(after.join()).not.toMatch(/Add capacity|: blocked by/);
   expect(after.filter((text) => end.test(text))).toHaveLength(1);
 }
 

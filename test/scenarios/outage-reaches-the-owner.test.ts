@@ -19,19 +19,25 @@ it.each(gateRow(["init", "production"]))(
     expect(await mailsWithin(20)).toMatchObject([
       {
         to: world.config.alarms.emails[0],
-        subject: "[shop] report: no healthy replica",
+        subject: `[${world.config.name}] report: no healthy replica`,
         text: expect.stringMatching(/down since.*nomad job revert/s),
       },
     ]);
     nomad.setJobFault("shop", { how: "check", hitsRunning: true });
-    expect(await mailsWithin(20)).toMatchObject([{ subject: "[shop] shop: no healthy replica" }]);
+    expect(await mailsWithin(20)).toMatchObject([
+      { subject: `[${world.config.name}] shop: no healthy replica` },
+    ]);
 
     nomad.registerJob({ id: "report", check: true, image: "3" });
-    expect(await mailsWithin(75)).toMatchObject([{ subject: "[shop] report: the outage is over" }]);
+    expect(await mailsWithin(75)).toMatchObject([
+      { subject: `[${world.config.name}] report: the outage is over` },
+    ]);
     expect(world.alarmStates("service-down")).toEqual(["ALARM"]);
 
     nomad.setJobFault("shop", undefined);
-    expect(await mailsWithin(25)).toMatchObject([{ subject: "[shop] shop: the outage is over" }]);
+    expect(await mailsWithin(25)).toMatchObject([
+      { subject: `[${world.config.name}] shop: the outage is over` },
+    ]);
     expect(world.alarmStates("service-down")).toEqual(["ALARM", "OK"]);
   },
 );

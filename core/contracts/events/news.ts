@@ -205,7 +205,7 @@ export const NEWS = {
     "launches-failing": {
       says: "new machines fail",
       saysAtEnd: "a machine has joined, or the launch template has changed",
-      meanwhile: "The running machines keep their allocations.",
+      meanwhile: "The group keeps launching such machines.",
       needsYou: true,
     },
     "image-too-old": {

@@ -137,6 +137,11 @@ export const SweepMemory = z.object({
   shortGroups: z.array(ShortGroup).readonly().optional(),
   serversOutage: ServersOutage.optional(),
   demands: z.array(NodeDemand).readonly().optional(),
+  /** While jobs wait: since when a group has had its maximum number of nodes, all working. */
+  completeGroups: z
+    .array(z.object({ group: GroupName, since: Instant }))
+    .readonly()
+    .optional(),
   denials: z.array(Denial).readonly().optional(),
   pendingJoins: z.array(PendingJoin).readonly().optional(),
   failedJoins: z.array(FailedJoins).readonly().optional(),

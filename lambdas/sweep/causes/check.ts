@@ -22,6 +22,8 @@ import { checkServers } from "./servers.ts";
 
 /** How long a job has to wait before each cause is reported for its sake. None exceeds the tolerance of an outage. */
 const WAITED_SECONDS = { failedJoin: 300, notLaunched: 600, maximum: 900 } as const;
+/** Within this time, the stored lists show that a new node has taken a waiting job. */
+const PLACEMENT_SECONDS = 180;
 /** Limits the sweep's item. */
 const MAX_LISTED = 30;
 
@@ -90,7 +92,7 @@ export async function checkCauses(
     for (const { title: _, ...cause } of causes.toReversed())
       if (cause.subject === name) faults.add({ ...about, ...cause });
     if (shortage && !shortage.isNotLaunched) {
-      const ofRoll = launches.leftToRolls.has(name)
+      const suspected = launches.undecided.has(name)
         ? { finding: "launches-failing", subject: name }
         : undefined;
       const [cause] = causes;
@@ -100,7 +102,7 @@ export async function checkCauses(
         finding: "group-short",
         why: `${shortage.why} ${why}`,
         command,
-        cause: cause ?? ofRoll,
+        cause: cause ?? suspected,
       });
     }
     const denied = before.denials?.find((each) => each.group === name && isLasting(each));
@@ -116,6 +118,7 @@ export async function checkCauses(
     state: {
       serversOutage: servers.outage,
       demands: unlessEmpty(demands),
+      completeGroups: demands.length > 0 ? completeGroupsOf(groups ?? [], check) : undefined,
       denials: unlessEmpty(denials),
       pendingJoins: unlessEmpty(launches.pendingJoins),
       failedJoins: unlessEmpty(launches.failedJoins),
@@ -134,12 +137,31 @@ async function readCapacity({ survey, ports, tryCall }: Check): Promise<Capacity
   return isCurrent ? item : undefined;
 }
 
+function completeGroupsOf(
+  groups: readonly SurveyedGroup[],
+  { survey, before }: Check,
+): SweepMemory["completeGroups"] {
+  return groups
+    .filter(
+      ({ serving, maxSize, members }) =>
+        serving >= maxSize &&
+        members.filter(isInService).every(({ instanceId }) => isWorking(survey, instanceId)),
+    )
+    .map(
+      ({ name }) =>
+        before.completeGroups?.find(({ group }) => group === name) ?? {
+          group: name,
+          since: survey.at,
+        },
+    );
+}
+
 /** A maximum is the cause only if no other group can grow for the job, and no node is missing. It stays so while a job waits. */
 function maximumOf(
   name: GroupName,
   groups: readonly SurveyedGroup[],
   demands: readonly NodeDemand[],
-  { survey, faults }: Check,
+  { survey, before, faults }: Check,
 ): GroupView["maximum"] {
   const full = groups.filter(({ desired, maxSize }) => desired >= maxSize);
   const group = full.find((each) => each.name === name);
@@ -149,9 +171,9 @@ function maximumOf(
       helpedBy.every((other) => full.some((each) => each.name === other)),
   );
   if (!group || jobs.length === 0) return undefined;
-  const isComplete =
-    group.serving >= group.desired &&
-    group.members.filter(isInService).every(({ instanceId }) => isWorking(survey, instanceId));
+  const isComplete = before.completeGroups?.some(
+    (each) => each.group === name && secondsBetween(each.since, survey.at) >= PLACEMENT_SECONDS,
+  );
   const hasWaited = jobs.some(
     ({ isCertain, since }) =>
       isCertain && secondsBetween(since, survey.at) >= WAITED_SECONDS.maximum,

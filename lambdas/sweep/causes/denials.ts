@@ -30,9 +30,12 @@ export async function trackDenials(
   const ofScaling = (capacity?.groups ?? []).map(
     ({ name, deniedAction }) => [name, deniedAction, "scale-pools"] as const,
   );
+  const ageOf = ({ seenAt }: Denial): number => secondsBetween(seenAt, at);
+  // Only a group's first denial is reported. A further one must not become news after it has ended.
+  const isFirst = (denial: Denial): boolean =>
+    denial === before.denials?.find((each) => each.group === denial.group && isLasting(each));
   const recent = before.denials?.filter(
-    (each) =>
-      secondsBetween(each.seenAt, at) < (isLasting(each) ? DENIAL_MINUTES * 60 : TOLERATED_SECONDS),
+    (each) => ageOf(each) < (isFirst(each) ? DENIAL_MINUTES * 60 : TOLERATED_SECONDS),
   );
   const denials = new Map(recent?.map((each) => [`${each.group} ${each.action}`, each]));
   for (const [group, action, caller] of [...ofNodes, ...ofScaling]) {

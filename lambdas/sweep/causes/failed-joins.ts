@@ -39,8 +39,14 @@ export async function countFailedJoins(
     working.some((each) => secondsBetween(each.launchedAt, launchedAt) <= TOGETHER_SECONDS);
 
   let known = before.failedJoins?.find((each) => each.group === group);
-  if (known && (known.digest !== digest || isRefuted(known))) {
-    const end = known.digest === digest ? ENDS.joined : ENDS.changed;
+  // After a change of the template, a failed machine still takes the place of a working one.
+  const lingers =
+    faults.isReported("launches-failing", group) &&
+    before.pendingJoins?.some(
+      (each) => each.group === group && !machines.some(({ id }) => id === each.instanceId),
+    );
+  if (known && ((known.digest !== digest && !lingers) || isRefuted(known))) {
+    const end = isRefuted(known) ? ENDS.joined : ENDS.changed;
     faults.end({ finding: "launches-failing", subject: group }, end);
     known = undefined;
   }
@@ -83,6 +89,6 @@ export function describeFailedJoins({
 }: FailedJoins): FailingLaunches {
   return {
     instanceId,
-    why: `${counted(count, "new machine")} of ${group} did not join. ${why} If the image or the launch template has changed, return to the former one. Otherwise check that zone's network, and what a machine downloads at boot.`,
+    why: `${counted(count, "new machine")} of ${group} did not join. ${why} If the image or the launch template has changed, return to the former one, and terminate the machines that have not joined. Otherwise check that zone's network, and what a machine downloads at boot.`,
   };
 }

@@ -16,8 +16,8 @@ interface Circumstances {
 
 interface LaunchesCheck {
   readonly failing: ReadonlyMap<GroupName, FailingLaunches>;
-  /** The groups whose failed joins a roll is about to report, or to repair by taking its image back. */
-  readonly leftToRolls: ReadonlySet<GroupName>;
+  /** The groups with a failed join, about which a roll or the next join is going to decide. */
+  readonly undecided: ReadonlySet<GroupName>;
   readonly pendingJoins: readonly PendingJoin[];
   readonly failedJoins: readonly FailedJoins[];
 }
@@ -53,12 +53,13 @@ export async function checkLaunches(
     .filter(({ group }) => !hasFailingSetup(group));
 
   const failing = new Map(ofRolls);
-  const leftToRolls = new Set<GroupName>();
+  const undecided = new Set<GroupName>();
   for (const joins of failedJoins) {
     const { group, count } = joins;
     const roll = rolls?.find((each) => each.group === group);
     const isLeftToRoll = roll && (roll.hasTrialImage || !isAwaited(group));
-    if (isLeftToRoll) leftToRolls.add(group);
+    const isTryingAgain = pending.some((each) => each.group === group && each.since);
+    if (isLeftToRoll || (isTryingAgain && modeOf?.(group) === "act")) undecided.add(group);
     const isDue = rolls && !isLeftToRoll && (count > 1 || isAwaited(group));
     if (isDue || ofRolls.has(group) || faults.isReported("launches-failing", group))
       failing.set(group, describeFailedJoins(joins));
@@ -73,7 +74,7 @@ export async function checkLaunches(
   });
   return {
     failing: new Map(await Promise.all(described)),
-    leftToRolls,
+    undecided,
     pendingJoins: pending.map((each) =>
       judged.has(each.instanceId) ? { ...each, since: undefined } : each,
     ),
