@@ -23,8 +23,9 @@ export function sweepProblems(report: SweepReport, now: Date): string[] {
     (each) => PRODUCTS.find((product) => product === each.system) ?? each,
   );
   return [...bySystem.values()].map(([first, ...others]) => {
-    const more = others.length > 0 ? ` and ${counted(others.length, "other")}` : "";
-    return `Drover's request for ${first?.source}${more} failed: ${first?.why}`;
+    const more =
+      others.length > 0 ? ` (${counted(others.length, "other request")} failed too)` : "";
+    return `Drover's request for ${first?.source} failed: ${first?.why}${more}`;
   });
 }
 

@@ -205,7 +205,7 @@ it("causes come first, and neither their symptoms nor unread sources repeat them
   const problems = findProblems(cluster, [], new Date());
   expect(problems.slice(0, 2).map(({ title }) => title)).toEqual(["Servers", "EC2"]);
   expect(problems.filter(({ code }) => code === "sweep" || code === "service")).toMatchObject([
-    { why: "Drover's request for consul and 1 other failed: no." },
+    { why: "Drover's request for consul failed: no (1 other request failed too)." },
     { why: "Group app: it is down. EC2: see above.", command: "b" },
   ]);
 });

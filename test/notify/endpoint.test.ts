@@ -16,8 +16,8 @@ it("notify publishes at the endpoint of its environment", async () => {
 
   const environment = { ...environmentOf("notify", config), snsEndpoint: face.endpoint };
   const { receivers } = await composeNotifier({}, environment);
-  await receivers[0].send({ title: "[test] shop: no healthy replica", lines: [] });
+  await receivers[0].send({ title: "shop: no healthy replica", lines: [] });
   expect(aws.mails).toMatchObject([
-    { to: "operations@shop.test", subject: "shop: no healthy replica" },
+    { to: "operations@shop.test", subject: "[test] shop: no healthy replica" },
   ]);
 });

@@ -103,6 +103,7 @@ it("a defect in one look is thrown when all have been looked at, and is told in 
 it("what can't be written down is a look that saw nothing; what was seen is told all the same", async () => {
   const { rotator, counted, told } = hanging();
   const watch = {
+    ...rotator.ports.watch,
     put: async () => {
       throw new PortError("dynamodb", "unavailable", "no table");
     },

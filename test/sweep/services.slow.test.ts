@@ -75,7 +75,7 @@ describe("a service without a healthy replica", () => {
 
     expect(world.serving()).not.toEqual([]);
     expect([nomad.serving("web"), nomad.job("web").version]).toEqual([[], 1]);
-    const [message, ...others] = messages.filter((each) => each.startsWith("web:"));
+    const [message, ...others] = messages.filter((each) => each.startsWith("[shop] web:"));
     expect(others).toEqual([]);
     expect(message).toMatch(
       /version 1 has failed.*auto_revert.*nomad job revert -namespace=default web 0/s,
@@ -213,8 +213,8 @@ it("a deployment that was only partly placed is reported after an hour, with its
   expect(findings).toMatchObject([
     {
       finding: "service-degraded",
-      why: expect.stringMatching(/distinct_hosts.*stopped trying.*1 of 2.*submit the job again/),
-      command: "nomad job scale -namespace=default partly g 2",
+      why: expect.stringMatching(/distinct_hosts.*stopped trying.*1 of 2.*maximum of 1/),
+      command: "drover status --jobs",
     },
   ]);
 });
