@@ -1,6 +1,7 @@
 import { GetCommand } from "@aws-sdk/lib-dynamodb";
 import type { ServerKind } from "../core/clients/http/variables.ts";
 import { isInService } from "../core/contracts/lifecycle.ts";
+import { describeLostQuorum, describeStaleHealth } from "../core/contracts/server-outage.ts";
 import type { FirstStartItem } from "../core/contracts/stored/first-start.ts";
 import {
   runningVersions,
@@ -12,7 +13,6 @@ import { CODES, type SweepReport } from "../core/contracts/stored/table.ts";
 import { counted } from "../core/contracts/util/text.ts";
 import { distinctVersions } from "../core/contracts/versions.ts";
 import { fromStored } from "../core/engine/stored.ts";
-import { describeLostQuorum, describeStaleHealth } from "../core/servers/outage.ts";
 import type { TableConnection } from "./sources/table.ts";
 
 /**

@@ -5,10 +5,10 @@ import { createCommands, sendCommand } from "../../core/clients/aws/run-command.
 import type { Config } from "../../core/contracts/config/index.ts";
 import type { InstanceId } from "../../core/contracts/ids.ts";
 import { RAFT_PEER, recoverDocument, SERVERS_TAG } from "../../core/contracts/names.ts";
+import { describeStaleHealth } from "../../core/contracts/server-outage.ts";
 import type { ServerHealth } from "../../core/contracts/stored/server-health.ts";
 import { type Product, TITLES } from "../../core/contracts/stored/snapshots.ts";
 import { listed, oneLine } from "../../core/contracts/util/text.ts";
-import { describeStaleHealth } from "../../core/servers/outage.ts";
 import { UserError } from "../../views/errors.ts";
 import { readServerHealth } from "../../views/servers.ts";
 import type { TableConnection } from "../../views/sources/table.ts";

@@ -9,6 +9,7 @@ import { SnapshotStore } from "../../core/clients/aws/snapshots.ts";
 import { serversGroup } from "../../core/contracts/config/cluster.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
 import { InstanceId } from "../../core/contracts/ids.ts";
+import { describeLostQuorum } from "../../core/contracts/server-outage.ts";
 import {
   PRODUCTS,
   type Snapshot,
@@ -18,7 +19,6 @@ import {
 } from "../../core/contracts/stored/snapshots.ts";
 import { addSeconds, formatTime, secondsBetween } from "../../core/contracts/util/time.ts";
 import { readVersionsTag, restoreVersionRefusal } from "../../core/contracts/versions.ts";
-import { describeLostQuorum } from "../../core/servers/outage.ts";
 import { isPortError, UserError } from "../../views/errors.ts";
 import { formatDuration } from "../../views/format.ts";
 import { readServerHealth } from "../../views/servers.ts";

@@ -1,10 +1,10 @@
 import type { ServerKind } from "../../core/clients/http/variables.ts";
 import { serversGroup } from "../../core/contracts/config/cluster.ts";
 import { InstanceId } from "../../core/contracts/ids.ts";
+import { describeStaleHealth, NO_LEADER } from "../../core/contracts/server-outage.ts";
 import type { ServerHealth } from "../../core/contracts/stored/server-health.ts";
 import { TITLES } from "../../core/contracts/stored/snapshots.ts";
 import { statusOf } from "../../core/nodes/status.ts";
-import { describeStaleHealth, NO_LEADER } from "../../core/servers/outage.ts";
 import {
   describeVersions,
   KINDS,

@@ -9,12 +9,12 @@ import type {
 import type { Config } from "../contracts/config/index.ts";
 import type { InstanceId } from "../contracts/ids.ts";
 import { isLaunching, isTerminating, lifecycleOf } from "../contracts/lifecycle.ts";
+import { OUTAGES, type Outage } from "../contracts/server-outage.ts";
 import { PRODUCTS, type Product, TITLES } from "../contracts/stored/snapshots.ts";
 import type { Versions } from "../contracts/versions.ts";
 import { PortError } from "../engine/ports/index.ts";
 import { ifUnreadable } from "../engine/stored.ts";
 import type { NodeRecord } from "../nodes/record.ts";
-import { OUTAGES, type Outage } from "./outage.ts";
 
 /** An instance of the servers' Auto Scaling group that EC2 has not terminated. */
 export interface Server extends GroupMember {

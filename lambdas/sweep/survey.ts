@@ -12,10 +12,10 @@ import type { HintReason } from "../../core/contracts/events/messages.ts";
 import type { GroupName, InstanceId } from "../../core/contracts/ids.ts";
 import { isInService } from "../../core/contracts/lifecycle.ts";
 import { DRAIN_META_KEY, type FlowName } from "../../core/contracts/names.ts";
+import type { Outage } from "../../core/contracts/server-outage.ts";
 import type { Product } from "../../core/contracts/stored/snapshots.ts";
 import type { SharedNode, SweepMemory } from "../../core/contracts/stored/sweep-item.ts";
 import type { SiteReport } from "../../core/contracts/stored/table.ts";
-import type { Outage } from "../../core/servers/outage.ts";
 import type { MarkedInstance, SurveyedNode } from "./ports.ts";
 
 /** A Nomad node and the instance it is on. */

@@ -1,5 +1,5 @@
+import { describeLostQuorum, NO_LEADER } from "../../core/contracts/server-outage.ts";
 import { CODES } from "../../core/contracts/stored/table.ts";
-import { describeLostQuorum, NO_LEADER } from "../../core/servers/outage.ts";
 import { KINDS, quorumOf, serverProblems, startTitle } from "../servers.ts";
 import { type Cluster, sweepFallback } from "../sources/watch.ts";
 import type { Problem } from "./problem.ts";

@@ -1,13 +1,13 @@
-import type { ServersOutage } from "../../../core/contracts/stored/causes.ts";
-import type { ServerHealth } from "../../../core/contracts/stored/server-health.ts";
-import { PRODUCTS, type Product, TITLES } from "../../../core/contracts/stored/snapshots.ts";
-import { formatTime, secondsBetween } from "../../../core/contracts/util/time.ts";
 import {
   describeLostQuorum,
   describeStaleHealth,
   OUTAGES,
   type Outage,
-} from "../../../core/servers/outage.ts";
+} from "../../../core/contracts/server-outage.ts";
+import type { ServersOutage } from "../../../core/contracts/stored/causes.ts";
+import type { ServerHealth } from "../../../core/contracts/stored/server-health.ts";
+import { PRODUCTS, type Product, TITLES } from "../../../core/contracts/stored/snapshots.ts";
+import { formatTime, secondsBetween } from "../../../core/contracts/util/time.ts";
 import type { FoundCause } from "./cause.ts";
 import type { Check } from "./context.ts";
 

@@ -45,6 +45,10 @@ const EXPECTED: Readonly<Record<string, Expected>> = {
     lateMinutes: 7 * 1_440,
   },
   outage: { start: "the cluster returns to its last snapshots" },
+  "cause of outage": {
+    start: "the servers: Drover can't use them",
+    end: "the servers: Drover can use them again",
+  },
   batch: { start: "a batch job was stopped.*NAME", minutes: 0 },
 };
 
@@ -59,9 +63,10 @@ export function wrongMessages(
   until: number,
 ): string[] {
   const explained = new Set<Mail>();
-  const missing = harms.flatMap(({ name, from, to }) => {
+  const causes = harms.map((each) => ({ ...each, name: `cause of ${each.name}` }));
+  const missing = [...harms, ...causes].flatMap(({ name, from, to }) => {
     const [, kind, subject] = /^(.+?): (\S+)/.exec(name);
-    // The alarms about servers name no subject, so they are the whole message.
+    // The alarm about degraded servers names no subject, so it is the whole message.
     if (!EXPECTED[kind]) return [];
     const { start, end, minutes = LASTING_MINUTES, lateMinutes = 20, mayEndEarly } = EXPECTED[kind];
     if (to - from < Math.min(minutes, WORTH_AN_ALARM_MINUTES)) return [];

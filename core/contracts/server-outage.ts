@@ -1,5 +1,5 @@
-import type { ServerHealth } from "../contracts/stored/server-health.ts";
-import { formatTime, secondsBetween } from "../contracts/util/time.ts";
+import type { ServerHealth } from "./stored/server-health.ts";
+import { formatTime, secondsBetween } from "./util/time.ts";
 
 /** Why a product's servers can't be used, as the words that follow its name. The most specific reason comes first. */
 export const OUTAGES = {
