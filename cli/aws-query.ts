@@ -1,5 +1,7 @@
 import { EventBridgeClient } from "@aws-sdk/client-eventbridge";
 import { signQuery } from "../core/clients/aws/signed-query.ts";
+import { openClient } from "../views/sources/aws.ts";
+import { fetchThroughProxy } from "../views/sources/proxy.ts";
 
 interface Target {
   readonly service: string;
@@ -12,13 +14,13 @@ export async function sendQuery(target: Target, fields: Record<string, string>):
   const { url, headers, body } = await signQuery({
     ...target,
     body: `${new URLSearchParams(fields)}`,
-    credentials: await new EventBridgeClient({}).config.credentials(),
+    credentials: await openClient(EventBridgeClient).config.credentials(),
     clock: { now: () => new Date() },
   });
   const { env } = process;
   const serviceEndpoint = env[`AWS_ENDPOINT_URL_${target.service.toUpperCase()}`];
   const signal = AbortSignal.timeout(5_000);
-  return fetch(serviceEndpoint ?? env.AWS_ENDPOINT_URL ?? url, {
+  return fetchThroughProxy(serviceEndpoint ?? env.AWS_ENDPOINT_URL ?? url, {
     method: "POST",
     headers,
     body,

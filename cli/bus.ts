@@ -6,6 +6,7 @@ import {
 import { EVENTS, kindOf } from "../core/contracts/events/events.ts";
 import { replayEntry } from "../core/contracts/events/replay.ts";
 import { UserError } from "../views/errors.ts";
+import { openClient } from "../views/sources/aws.ts";
 
 export type EventObject = Readonly<Record<string, unknown>>;
 
@@ -38,7 +39,9 @@ function belongsOnBus(event: EventObject): boolean {
  * @throws {UserError} if the bus refuses the event.
  */
 export async function putOnBus(entry: PutEventsRequestEntry): Promise<string> {
-  const response = await new EventBridgeClient({}).send(new PutEventsCommand({ Entries: [entry] }));
+  const response = await openClient(EventBridgeClient).send(
+    new PutEventsCommand({ Entries: [entry] }),
+  );
   const [result] = response.Entries ?? [];
   if (result?.EventId) return result.EventId;
   const why = `${result?.ErrorCode}: ${result?.ErrorMessage}`;

@@ -7,6 +7,7 @@ import type { Config } from "../core/contracts/config/index.ts";
 import { ENVIRONMENT } from "../core/contracts/names.ts";
 import { quoted } from "../core/contracts/util/text.ts";
 import { UserError } from "../views/errors.ts";
+import { openClient } from "../views/sources/aws.ts";
 import type { TableConnection } from "../views/sources/table.ts";
 import { regionOption } from "./aws-options.ts";
 import { findAccount, findRegion } from "./caller.ts";
@@ -324,7 +325,7 @@ export async function tableOfStack(name: string): Promise<string | undefined> {
 export async function tablesOf(name: string, region?: string): Promise<string[]> {
   const prefix = `${name}${TABLE_INFIX}`;
   // ListTables has no filter, but returns the names in order, starting after the given name.
-  const client = new DynamoDBClient({ region });
+  const client = openClient(DynamoDBClient, { region });
   const pages = paginateListTables({ client }, { ExclusiveStartTableName: prefix });
   const found: string[] = [];
   for await (const { TableNames = [] } of pages) {
@@ -343,7 +344,7 @@ export function connectTable(table = process.env[ENVIRONMENT.table]): TableConne
   if (!table) throw new UserError(`${ENVIRONMENT.table} is not set`);
   return {
     table,
-    documents: DynamoDBDocumentClient.from(new DynamoDBClient({})),
+    documents: DynamoDBDocumentClient.from(openClient(DynamoDBClient)),
     warn: printError,
   };
 }

@@ -3,6 +3,7 @@ import type { Key } from "openpgp";
 import pRetry from "p-retry";
 import type { Archive } from "../infra/machines/software.ts";
 import { UserError } from "../views/errors.ts";
+import { fetchThroughProxy } from "../views/sources/proxy.ts";
 
 /**
  * Downloads an archive from its vendor.
@@ -108,7 +109,7 @@ function download(url: string): Promise<Buffer> {
   let isPermanentFailure = false;
   const attempt = async (): Promise<Buffer> => {
     try {
-      const response = await fetch(url);
+      const response = await fetchThroughProxy(url);
       if (response.ok) return Buffer.from(await response.arrayBuffer());
       isPermanentFailure = response.status < 500 && response.status !== 429;
       throw new Error(`HTTP status ${response.status}`);

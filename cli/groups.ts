@@ -5,6 +5,7 @@ import { expandEntries, isPattern, selects } from "../core/contracts/config/grou
 import type { Config } from "../core/contracts/config/index.ts";
 import { UserError } from "../views/errors.ts";
 import { answered, ask } from "../views/sources/answer.ts";
+import { openClient } from "../views/sources/aws.ts";
 import type { Deployment } from "./deployment.ts";
 import { printError } from "./output.ts";
 
@@ -50,7 +51,8 @@ export async function checkGroup({ config }: Deployment, group: string): Promise
 /** The configuration with an entry for each existing group of a prefix. If Auto Scaling can't be read, the prefixes stay. */
 export async function withExistingGroups(config: Config): Promise<Config> {
   const patterns = config.groups.map(({ name }) => name).filter(isPattern);
-  const found = answered(await ask(() => listGroups(new AutoScalingClient({}), patterns))) ?? [];
+  const found =
+    answered(await ask(() => listGroups(openClient(AutoScalingClient), patterns))) ?? [];
   const names = found.map((group) => readScalingGroup(group).name);
   return { ...config, groups: expandEntries(config.groups, names) };
 }
@@ -69,6 +71,6 @@ function noSuchGroup(config: Config, name: string): UserError {
 
 /** False if the call fails, so that a user who may not describe groups can still name one. */
 async function isUnknownInAws(group: string): Promise<boolean> {
-  const found = await listGroups(new AutoScalingClient({}), [group]).catch(() => undefined);
+  const found = await listGroups(openClient(AutoScalingClient), [group]).catch(() => undefined);
   return found?.length === 0;
 }

@@ -5,11 +5,12 @@ import { createFindNodes, readNode } from "../core/clients/nomad/nodes.ts";
 import { hostNamesOf, isDownOrDisconnected } from "../core/cluster/identity.ts";
 import type { GroupMember, Instance } from "../core/cluster/ports/aws.ts";
 import type { NomadNode } from "../core/cluster/ports/cluster.ts";
+import { openClient } from "../views/sources/aws.ts";
 
 /** The members' instances, with the host names and addresses by which their nodes are recognized. */
 export async function readInstancesOf(
   members: readonly GroupMember[],
-  client = new EC2Client({}),
+  client = openClient(EC2Client),
 ): Promise<Instance[]> {
   const read = createInstanceReader(client);
   const instances = await Promise.all(members.map(({ instanceId }) => read(instanceId)));

@@ -1,23 +1,24 @@
 import { setTimeout } from "node:timers/promises";
 import { type EC2Client, paginateDescribeInstances } from "@aws-sdk/client-ec2";
 import { createControl } from "../core/clients/aws/records.ts";
-import { openAwsClient } from "../core/clients/aws/sdk.ts";
+import { AWS_CLIENT_OPTIONS, type OpenClient } from "../core/clients/aws/sdk.ts";
 import { serversGroup } from "../core/contracts/config/cluster.ts";
 import type { Config } from "../core/contracts/config/index.ts";
 import { UserError } from "../views/errors.ts";
+import { openClient } from "../views/sources/aws.ts";
 import type { TableConnection } from "../views/sources/table.ts";
 
 /* What `drover recover` and `drover restore` both need to know before they touch the servers. */
 
 /** The AWS clients and the clock, which tests replace. */
 export interface Surroundings {
-  readonly openClient: typeof openAwsClient;
+  readonly openClient: OpenClient;
   now(): Date;
   pause(seconds: number): Promise<unknown>;
 }
 
 export const REAL: Surroundings = {
-  openClient: openAwsClient,
+  openClient: (Client) => openClient(Client, AWS_CLIENT_OPTIONS),
   now: () => new Date(),
   pause: (seconds) => setTimeout(seconds * 1_000),
 };

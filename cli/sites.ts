@@ -12,6 +12,7 @@ import type { InstanceId } from "../core/contracts/ids.ts";
 import { listed } from "../core/contracts/util/text.ts";
 import { readVersionsTag, VERSIONS_TAG, versionChangeRefusal } from "../core/contracts/versions.ts";
 import { UserError } from "../views/errors.ts";
+import { openClient } from "../views/sources/aws.ts";
 import { readRunningVersions } from "./deploy/upgrade.ts";
 import type { Configured } from "./deployment.ts";
 import { print } from "./output.ts";
@@ -52,7 +53,7 @@ export async function updateMachines(
   only?: string,
 ): Promise<InstanceId[]> {
   const { name, region, groups, platform } = deployment.config;
-  const client = new SSMClient({ region });
+  const client = openClient(SSMClient, { region });
   const all = await createSites(client, groups, { now: () => new Date() }).machines();
   const sites = (platform?.sites ?? []).map((site) => site.name);
   if (only && !sites.includes(only) && !all.some(({ id }) => id === only))

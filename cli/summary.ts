@@ -18,6 +18,7 @@ import type { Problem } from "../views/problems/problem.ts";
 import { describeVersions, serverProblems } from "../views/servers.ts";
 import { type Services, summaryOf } from "../views/services.ts";
 import { siteStateOf } from "../views/sites.ts";
+import { openClient } from "../views/sources/aws.ts";
 import { describeOverdueSweep } from "../views/sweep.ts";
 import { describeMode, type Modes } from "./modes.ts";
 
@@ -88,7 +89,7 @@ export async function poolLines(
   nodes: Services["nodes"] = [],
 ): Promise<string[]> {
   const inAws = groups.filter(({ site }) => !site).map(({ name }) => name);
-  const found = (await listGroups(new AutoScalingClient({}), inAws)).map(readScalingGroup);
+  const found = (await listGroups(openClient(AutoScalingClient), inAws)).map(readScalingGroup);
   const pools = new Set([
     ...groups.map(({ join }) => join.nodePool),
     ...nodes.map(({ nodePool }) => nodePool),

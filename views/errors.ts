@@ -1,3 +1,5 @@
+import { quoted } from "../core/contracts/util/text.ts";
+
 /** A mistake that the user can correct. It is printed as one line, without a stack trace. */
 export class UserError extends Error {
   override readonly name = "UserError";
@@ -10,6 +12,12 @@ export function isPortError(error: unknown): error is Error & { readonly kind: s
 
 /** Advice for errors of Node.js and the AWS SDK. The first pattern that matches an error's code, name or message applies. */
 const FIXES: readonly (readonly [pattern: RegExp, fix: string | (() => string)])[] = [
+  [
+    /requires multi-factor authentication/,
+    () =>
+      `Drover can't ask for an MFA code. Run this, and repeat the command without --profile:\n  eval "$(aws configure export-credentials --profile ${quoted(process.env.AWS_PROFILE || "default")} --format env)" && unset AWS_PROFILE\n`,
+  ],
+  [/ERR_PROXY_TUNNEL/, "the proxy opens no connection to AWS: check HTTPS_PROXY and NO_PROXY"],
   [
     /CredentialsProviderError/,
     () =>
@@ -53,7 +61,7 @@ const FIXES: readonly (readonly [pattern: RegExp, fix: string | (() => string)])
     /ENOTFOUND|EAI_AGAIN/,
     "there is no such host: check AWS_REGION, AWS_ENDPOINT_URL and the network",
   ],
-  [/ECONNREFUSED/, "nothing listens there: check AWS_ENDPOINT_URL"],
+  [/ECONNREFUSED/, "nothing listens there: check AWS_ENDPOINT_URL and HTTPS_PROXY"],
   [
     /ETIMEDOUT|EHOSTUNREACH|ENETUNREACH|ECONNRESET|TimeoutError|hang up/,
     "no answer: check the network, VPN and proxy",
@@ -85,7 +93,9 @@ const SELF_EXPLANATORY = [
 export function explain(error: Error): string {
   if (SELF_EXPLANATORY.includes(error.name)) return error.message;
   const code = "code" in error ? String(error.code) : error.name;
-  const message = /^(UnknownError)?$/.test(error.message) ? code : error.message.trim();
+  // Node quotes the URL of a proxy, which can hold a password.
+  const text = error.message.trim().replace(/\/\/[^\s/]*@/g, "//");
+  const message = /^(UnknownError)?$/.test(error.message) ? code : text;
   const [, fix] = FIXES.find(([pattern]) => pattern.test(`${code} ${error.name} ${message}`)) ?? [];
   if (fix) return `${typeof fix === "string" ? fix : fix()} (${message})`;
   return "$metadata" in error ? `AWS answered ${code}: ${message}` : (error.stack ?? message);

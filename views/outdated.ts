@@ -6,6 +6,7 @@ import type { Config } from "../core/contracts/config/index.ts";
 import { isInService } from "../core/contracts/lifecycle.ts";
 import type { RunItem } from "../core/contracts/stored/run-item.ts";
 import { counted, listed } from "../core/contracts/util/text.ts";
+import { openClient } from "./sources/aws.ts";
 
 /** A group's in-service instances that differ from what the group would launch now. */
 export interface OutdatedNodes {
@@ -18,8 +19,8 @@ export function readOutdated({ groups }: Config): Promise<OutdatedNodes[]> {
 }
 
 export async function readOutdatedOf(names: readonly string[]): Promise<OutdatedNodes[]> {
-  const ec2 = new EC2Client({});
-  const found = (await listGroups(new AutoScalingClient({}), names)).map(async (group) => {
+  const ec2 = openClient(EC2Client);
+  const found = (await listGroups(openClient(AutoScalingClient), names)).map(async (group) => {
     const outdated = await findOutdated(ec2, group);
     const { name, members } = readScalingGroup(group);
     const serving = members.filter(isInService).map(({ instanceId }) => instanceId);

@@ -21,6 +21,7 @@ import { clusterSecrets } from "../../core/contracts/stored/first-start.ts";
 import { UserError } from "../../views/errors.ts";
 import { readStoredServices } from "../../views/services.ts";
 import { answered, ask, describeMissingAnswer } from "../../views/sources/answer.ts";
+import { openClient } from "../../views/sources/aws.ts";
 import {
   type Configured,
   checkAccount,
@@ -161,7 +162,7 @@ export async function findServer(
   region: string,
   avoid?: string,
 ): Promise<string | undefined> {
-  const client = new AutoScalingClient({ region });
+  const client = openClient(AutoScalingClient, { region });
   const [group] = await listGroups(client, [groupName(deployment, "servers")]);
   const healthy = group?.Instances?.filter(
     ({ LifecycleState, HealthStatus }) =>

@@ -1,5 +1,6 @@
 import { Command } from "commander";
 import { UserError } from "../../views/errors.ts";
+import { describeMissingCredentials } from "../caller.ts";
 import {
   busOption,
   checkAccount,
@@ -63,7 +64,7 @@ export async function openConsole(options: Options, variables: NodeJS.ProcessEnv
   // The page is labelled with the configured deployment, so it must not show or change a deployment in another account.
   if (!(await checkAccount(config, file)) && options.act)
     throw new UserError(
-      `can't check that your AWS credentials are for account ${config.account}: try again, or start without --act`,
+      `can't check that your AWS credentials are for account ${config.account}: try again, or start without --act${await describeMissingCredentials()}`,
     );
   const [table, bus] = [await deployment.table(), deployment.bus()];
   // Loaded lazily, since the other commands do not need the console's libraries.

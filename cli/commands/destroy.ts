@@ -4,6 +4,8 @@ import { hasFinalSnapshots } from "../../core/contracts/config/disruption.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
 import { hasKeptVolumes } from "../../core/contracts/config/volumes.ts";
 import { UserError } from "../../views/errors.ts";
+import { openClient } from "../../views/sources/aws.ts";
+import { describeMissingCredentials } from "../caller.ts";
 import { checkNotLeased, withLease } from "../deploy/lease.ts";
 import { checkAccount, configOption, findConfigured, withConfig } from "../deployment.ts";
 import { LONG_RETRY_CONFIG } from "../destroy/aws.ts";
@@ -65,7 +67,7 @@ async function destroy(path: string | undefined, options: Options): Promise<void
   const { name, account, region } = config;
   if (!(await checkAccount(config, file))) {
     throw new UserError(
-      `nothing was changed: STS does not confirm that this is account ${account}. Check your AWS credentials, and try again`,
+      `nothing was changed: STS does not confirm that this is account ${account}. Check your AWS credentials, and try again${await describeMissingCredentials()}`,
     );
   }
   if (!options.dryRun) await checkNotLeased(config);
@@ -200,7 +202,7 @@ async function printRemainingData(
     print("\nThis data remains, and still costs money:");
     printData(items, { withCost: true });
   }
-  await printBackupExpiry(config, new EC2Client(LONG_RETRY_CONFIG));
+  await printBackupExpiry(config, openClient(EC2Client, LONG_RETRY_CONFIG));
   const command = withConfig("drover destroy --delete-data", file);
   const advice = [
     ...(items.some((item) => isDeletable(item, config))

@@ -6,6 +6,7 @@ import { InstanceId } from "../../core/contracts/ids.ts";
 import { explain, UserError } from "../../views/errors.ts";
 import { instanceIdOf } from "../../views/node-names.ts";
 import { answered, ask } from "../../views/sources/answer.ts";
+import { openClient } from "../../views/sources/aws.ts";
 import { type Journal, openJournals } from "../../views/sources/journals.ts";
 import type { TableConnection } from "../../views/sources/table.ts";
 import {
@@ -45,7 +46,7 @@ async function history(given: string, options: Options): Promise<void> {
   );
   if (hasEntries) return;
   const id = InstanceId.safeParse(name).data;
-  const instance = id && answered(await ask(() => createInstanceReader(new EC2Client({}))(id)));
+  const instance = id && answered(await ask(() => createInstanceReader(openClient(EC2Client))(id)));
   const why = instance?.group
     ? `it is an instance of ${instance.group}, and Drover has had nothing to do about it`
     : "check the name, and that --config names the right deployment";

@@ -2,6 +2,7 @@ import { existsSync, fstatSync } from "node:fs";
 import { AutoScalingClient } from "@aws-sdk/client-auto-scaling";
 import { Command, Option } from "commander";
 import { UserError } from "../../views/errors.ts";
+import { openClient } from "../../views/sources/aws.ts";
 import { DEFAULT_FILE, withConfig } from "../deployment.ts";
 import { type AttachOptions, attach } from "../init/attach.ts";
 import { chooseGroups, listAllGroups } from "../init/choose-groups.ts";
@@ -86,7 +87,7 @@ async function init(given: Options): Promise<void> {
   if (existsSync(output)) {
     throw new UserError(`${output} exists already: name another file with --output`);
   }
-  const autoScaling = new AutoScalingClient({});
+  const autoScaling = openClient(AutoScalingClient);
   const isAttaching = Boolean(options.nomad ?? options.tokenFile ?? options.secret);
   const all = options.new ? [] : await listAllGroups(autoScaling);
   const groups = options.new ? [] : await chooseGroups(all, options.group, isAttaching);

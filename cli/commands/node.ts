@@ -12,6 +12,7 @@ import { SITE_TAG } from "../../core/contracts/config/platform-parts.ts";
 import { InstanceId } from "../../core/contracts/ids.ts";
 import { addSeconds, formatTime } from "../../core/contracts/util/time.ts";
 import { UserError } from "../../views/errors.ts";
+import { openClient } from "../../views/sources/aws.ts";
 import { type Configured, configOption, findConfigured } from "../deployment.ts";
 import { print, printError } from "../output.ts";
 import { describeSkipped, readVariables, scriptOf, updateMachines } from "../sites.ts";
@@ -73,7 +74,7 @@ async function addNode(named: string | undefined, options: Options): Promise<voi
   if (!site || !sites.includes(site))
     throw new UserError(`name one of these sites: ${sites.join(", ")}`);
 
-  const client = new SSMClient({ region });
+  const client = openClient(SSMClient, { region });
   const deployed = await readVariables(client, name, site);
   const group = groupName(name, site);
   const expiresAt = addSeconds(new Date(), ACTIVATION_SECONDS);
@@ -109,7 +110,7 @@ async function removeNode(node: string, options: Options): Promise<void> {
   const { config, file } = deployment;
   const { region, groups, runbooks } = config;
   const { force } = options;
-  const client = new SSMClient({ region });
+  const client = openClient(SSMClient, { region });
   const id = InstanceId.safeParse(node).data;
   if (!id || !(await createSites(client, groups, { now: () => new Date() }).machine(id))) {
     throw new UserError(`no site of ${file} has a machine ${node}: drover nodes lists them`);

@@ -2,6 +2,7 @@ import { dirname, join, resolve } from "node:path";
 import { Command } from "commander";
 import { readEarlierConfigFile } from "../../core/contracts/config/file.ts";
 import { UserError } from "../../views/errors.ts";
+import { describeMissingCredentials } from "../caller.ts";
 import { readFindings, readStacks, synthesize } from "../deploy/assembly.ts";
 import { type Configured, checkAccount, configOption, findDeployable } from "../deployment.ts";
 import { print, printActivity, printError } from "../output.ts";
@@ -84,7 +85,7 @@ async function readAccount(deployment: Configured): Promise<[Deployed, Revision]
   const { config, file } = deployment;
   if (!(await checkAccount(config, file))) {
     throw new UserError(
-      "AWS does not confirm your credentials: log in, or compare two files with --from",
+      `AWS does not confirm your credentials: log in, or compare two files with --from${await describeMissingCredentials()}`,
     );
   }
   printActivity(`Synthesizing ${file}`);

@@ -4,6 +4,7 @@ import { Command } from "commander";
 import { readOperatingConfigFile } from "../../core/contracts/config/file.ts";
 import { archivesOf, softwareParameters } from "../../infra/machines/software.ts";
 import { UserError } from "../../views/errors.ts";
+import { openClient } from "../../views/sources/aws.ts";
 import { configOption, type DeploymentOptions, findConfigured, withConfig } from "../deployment.ts";
 import { downloadVerified, releaseKey } from "../download.ts";
 import { print } from "../output.ts";
@@ -49,7 +50,7 @@ export async function copySoftware(
       `${name} has no software bucket yet: run ${withConfig("drover deploy", path)}`,
     );
   }
-  const s3 = new S3Client({ region });
+  const s3 = openClient(S3Client, { region });
   const key = releaseKey();
   for (const archive of archives) {
     const object = { Bucket, Key: archive.file, ExpectedBucketOwner: account };
@@ -68,7 +69,7 @@ export async function copySoftware(
     print(`${archive.file}: verified, uploading ${Math.ceil(Body.length / 2 ** 20)} MB`);
     await s3.send(new PutObjectCommand({ ...object, Body, ChecksumSHA256 }));
   }
-  await new SSMClient({ region }).send(
+  await openClient(SSMClient, { region }).send(
     new PutParameterCommand({
       Name: parameters.copied,
       Value: Bucket,
@@ -80,6 +81,8 @@ export async function copySoftware(
 
 /** The value of a parameter, or undefined if it does not exist. */
 export async function readParameter(name: string, region: string): Promise<string | undefined> {
-  const found = await new SSMClient({ region }).send(new GetParametersCommand({ Names: [name] }));
+  const found = await openClient(SSMClient, { region }).send(
+    new GetParametersCommand({ Names: [name] }),
+  );
   return found.Parameters?.[0]?.Value;
 }

@@ -6,6 +6,7 @@ import type { ClusterConfig } from "../../core/contracts/config/cluster.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
 import type { Pool } from "../../core/contracts/config/pools.ts";
 import { UserError } from "../../views/errors.ts";
+import { openClient } from "../../views/sources/aws.ts";
 import { printError } from "../output.ts";
 import { property, resourcesOf, type Stack, type StackTemplate } from "./assembly.ts";
 import { attempt, type Obstacle } from "./attempt.ts";
@@ -89,7 +90,7 @@ export async function createServiceLinkedRole({ region, cluster }: Config): Prom
   const command = new CreateServiceLinkedRoleCommand({
     AWSServiceName: "autoscaling.amazonaws.com",
   });
-  await attempt((options) => new IAMClient({ region }).send(command, options));
+  await attempt((options) => openClient(IAMClient, { region }).send(command, options));
 }
 
 async function checkConcurrency(stacks: readonly Stack[], region: string): Promise<Obstacle[]> {
@@ -98,7 +99,7 @@ async function checkConcurrency(stacks: readonly Stack[], region: string): Promi
     0,
   );
   const settings = await attempt((options) =>
-    new LambdaClient({ region }).send(new GetAccountSettingsCommand({}), options),
+    openClient(LambdaClient, { region }).send(new GetAccountSettingsCommand({}), options),
   );
   const quota = settings?.AccountLimit?.UnreservedConcurrentExecutions ?? needed;
   if (quota >= needed) return [];
@@ -136,7 +137,7 @@ async function checkVcpus({ servers, pools }: ClusterConfig, region: string): Pr
     const needed = countVcpus(using, isSpot, "max").toReplace;
     const command = new GetServiceQuotaCommand({ ServiceCode: "ec2", QuotaCode: code });
     const response = await attempt((options) =>
-      new ServiceQuotasClient({ region }).send(command, options),
+      openClient(ServiceQuotasClient, { region }).send(command, options),
     );
     const quota = response?.Quota?.Value ?? needed;
     if (quota >= needed) continue;
@@ -175,7 +176,9 @@ async function readVcpus(
   const standard = instanceTypes.filter((type) => STANDARD_FAMILIES.test(type));
   if (standard.length === 0) return rangeOf([0]);
   const command = new DescribeInstanceTypesCommand({ InstanceTypes: standard as _InstanceType[] });
-  const response = await attempt((options) => new EC2Client({ region }).send(command, options));
+  const response = await attempt((options) =>
+    openClient(EC2Client, { region }).send(command, options),
+  );
   const counts = response?.InstanceTypes?.map(({ VCpuInfo }) => VCpuInfo?.DefaultVCpus ?? 0) ?? [];
   const isEachCounted = counts.length > 0 && standard.length === instanceTypes.length;
   return rangeOf(isEachCounted ? counts : [0, ...counts]);

@@ -6,6 +6,7 @@ import {
 } from "@aws-sdk/client-iam";
 import { isNamed } from "../../core/clients/aws/sdk.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
+import { openClient } from "../../views/sources/aws.ts";
 import { property, type StackTemplate } from "./assembly.ts";
 import { attempt, type Obstacle } from "./attempt.ts";
 import { bootstrapName } from "./cdk-roles.ts";
@@ -30,7 +31,7 @@ export function changesRoles(
 /** Whether CloudFormation's role may create roles with the configured permissions boundary, or with none. */
 export async function checkBoundary(config: Config): Promise<Obstacle[]> {
   const { region, permissionsBoundary: configured } = config;
-  const iam = new IAMClient({ region });
+  const iam = openClient(IAMClient, { region });
   if (configured && (await isMissing(iam, configured)))
     return [{ text: `permissionsBoundary: IAM has no policy ${configured}.`, isFatal: true }];
   const RoleName = bootstrapName("cfn-exec-role", config);

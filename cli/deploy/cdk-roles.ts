@@ -1,6 +1,7 @@
 import { AssumeRoleCommand, STSClient } from "@aws-sdk/client-sts";
 import { qualifierOf } from "../../core/contracts/config/account.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
+import { openClient } from "../../views/sources/aws.ts";
 import type { Stack } from "./assembly.ts";
 
 /** The options of an AWS client. Without `credentials`, the client uses the shell's. */
@@ -14,7 +15,7 @@ export interface Identity {
 
 /** Assumes a role of the CDK's bootstrap stack. A pipeline often has no other permission. */
 export async function assumeRole(RoleArn: string, RoleSessionName: string): Promise<Identity> {
-  const { Credentials } = await new STSClient({}).send(
+  const { Credentials } = await openClient(STSClient).send(
     new AssumeRoleCommand({ RoleArn, RoleSessionName }),
   );
   const { AccessKeyId = "", SecretAccessKey = "", SessionToken = "" } = Credentials ?? {};

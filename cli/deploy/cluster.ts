@@ -6,6 +6,7 @@ import { serversGroup } from "../../core/contracts/config/cluster.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
 import { UserError } from "../../views/errors.ts";
 import { readOutdatedOf } from "../../views/outdated.ts";
+import { openClient } from "../../views/sources/aws.ts";
 import { readRuns } from "../../views/sources/table.ts";
 import { startRun } from "../commands/run.ts";
 import { followRun } from "../commands/runs.ts";
@@ -59,7 +60,7 @@ export async function emptyGroup(deployment: LeasedDeployment, group: string): P
   try {
     await followUnfinished(deployment, "Empty Group", group);
     const [{ DesiredCapacity = 0, Instances = [] } = {}] = await listGroups(
-      new AutoScalingClient({}),
+      openClient(AutoScalingClient),
       [group],
     );
     if (DesiredCapacity === 0 && Instances.length === 0) return print("The group is empty.");

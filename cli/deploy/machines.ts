@@ -10,6 +10,7 @@ import type { ClusterDeployment } from "../../core/contracts/config/cluster.ts";
 import { architectureOf, type Pool } from "../../core/contracts/config/pools.ts";
 import { listed } from "../../core/contracts/util/text.ts";
 import { archivesOf } from "../../infra/machines/software.ts";
+import { openClient } from "../../views/sources/aws.ts";
 import { isOnFreePlan } from "../caller.ts";
 import { checkPinned, type ReleaseKey, releaseKey, UnsignedChecksum } from "../download.ts";
 import { attempt, type Obstacle } from "./attempt.ts";
@@ -26,7 +27,7 @@ export async function checkMachines(
   key = releaseKey(),
 ): Promise<Obstacle[]> {
   const all = machinesOf(config);
-  const client = new EC2Client({ region: config.region });
+  const client = openClient(EC2Client, { region: config.region });
   const found = await Promise.all([
     checkOfferings(client, config, all),
     checkFreePlan(client, all),
@@ -50,7 +51,7 @@ export async function checkChangedMachines(
     ),
   );
   if (all.length === 0) return [];
-  const client = new EC2Client({ region: config.region });
+  const client = openClient(EC2Client, { region: config.region });
   return (
     await Promise.all([checkOfferings(client, config, all), checkImages(client, all)])
   ).flat();

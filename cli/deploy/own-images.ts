@@ -3,6 +3,7 @@ import { GetParametersCommand, SSMClient } from "@aws-sdk/client-ssm";
 import type { Config } from "../../core/contracts/config/index.ts";
 import { architectureOf, type Pool } from "../../core/contracts/config/pools.ts";
 import { ROOT_DEVICE } from "../../core/contracts/names.ts";
+import { openClient } from "../../views/sources/aws.ts";
 import { attempt, type Obstacle } from "./attempt.ts";
 
 /** Checks the AMIs in the owner's parameters. CloudFormation reads a parameter at every deployment, and takes any AMI. */
@@ -29,7 +30,10 @@ async function check(
   const unchecked = (action: string): Obstacle[] =>
     found(`the owner of the AMI in ${parameter} can't be checked, since ${action} has failed`);
   const stored = await attempt((options) =>
-    new SSMClient({ region }).send(new GetParametersCommand({ Names: [parameter] }), options),
+    openClient(SSMClient, { region }).send(
+      new GetParametersCommand({ Names: [parameter] }),
+      options,
+    ),
   );
   if (!stored) return unchecked("ssm:GetParameters");
   const id = stored.Parameters?.[0]?.Value ?? "";
@@ -37,7 +41,7 @@ async function check(
     return found(`${region} has no parameter ${parameter} with the id of an AMI`);
   const input = { Filters: [{ Name: "image-id", Values: [id] }], IncludeDeprecated: true };
   const described = await attempt((options) =>
-    new EC2Client({ region }).send(new DescribeImagesCommand(input), options),
+    openClient(EC2Client, { region }).send(new DescribeImagesCommand(input), options),
   );
   if (!described) return unchecked("ec2:DescribeImages");
   const {

@@ -7,6 +7,7 @@ import {
 import * as z from "zod";
 import type { Config } from "../../core/contracts/config/index.ts";
 import { UserError } from "../../views/errors.ts";
+import { openClient } from "../../views/sources/aws.ts";
 import { assumeRole, type Bootstrapped, bootstrapName, partitionOf } from "./cdk-roles.ts";
 import { isDenied } from "./stack-status.ts";
 
@@ -105,14 +106,14 @@ async function withS3Client<Result>(
   const { account, region } = location;
   const options = { region, requestHandler: TIMEOUT };
   try {
-    return await work(new S3Client(options));
+    return await work(openClient(S3Client, options));
   } catch (error) {
     if (!isDenied(error)) throw error;
     const role = `arn:${partitionOf(location)}:iam::${account}:role/${bootstrapName("file-publishing-role", location)}`;
     const identity = await assumeRole(role, "drover-lease").catch((assumeError: unknown) =>
       Promise.reject(isDenied(assumeError) ? error : assumeError),
     );
-    return work(new S3Client({ ...options, ...identity }));
+    return work(openClient(S3Client, { ...options, ...identity }));
   }
 }
 

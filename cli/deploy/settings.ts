@@ -10,6 +10,7 @@ import { GetPublicAccessBlockCommand, S3ControlClient } from "@aws-sdk/client-s3
 import * as z from "zod";
 import { tryParseJson } from "../../core/clients/stored-token.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
+import { openClient } from "../../views/sources/aws.ts";
 import { attempt, type Obstacle } from "./attempt.ts";
 
 /** Whether the account allows the public bucket from which IAM reads the signing keys for jobs' identities. */
@@ -17,7 +18,7 @@ export async function checkPublicBuckets({ account, region }: Config): Promise<O
   const command = new GetPublicAccessBlockCommand({ AccountId: account });
   // An account without a public access block also answers with an error, so errors are ignored.
   const response = await attempt((options) =>
-    new S3ControlClient({ region }).send(command, options),
+    openClient(S3ControlClient, { region }).send(command, options),
   );
   const block = response?.PublicAccessBlockConfiguration;
   const active = (["BlockPublicPolicy", "RestrictPublicBuckets"] as const).filter(
@@ -38,10 +39,10 @@ const SEE_DOCS = `See "The default key for EBS" in drover docs account.`;
 export async function checkEbsKey({ account, region }: Config): Promise<Obstacle[]> {
   const { KmsKeyId: id } =
     (await attempt((options) =>
-      new EC2Client({ region }).send(new GetEbsDefaultKmsKeyIdCommand({}), options),
+      openClient(EC2Client, { region }).send(new GetEbsDefaultKmsKeyIdCommand({}), options),
     )) ?? {};
   if (!id || id.endsWith("alias/aws/ebs")) return [];
-  const kms = new KMSClient({ region });
+  const kms = openClient(KMSClient, { region });
   const { KeyMetadata: key } =
     (await attempt((options) => kms.send(new DescribeKeyCommand({ KeyId: id }), options))) ?? {};
   if (key?.KeyManager === "AWS") return [];

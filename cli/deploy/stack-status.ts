@@ -4,11 +4,12 @@ import {
   type Stack,
   UpdateTerminationProtectionCommand,
 } from "@aws-sdk/client-cloudformation";
+import { openClient } from "../../views/sources/aws.ts";
 
 /** @returns undefined if there is no such stack. */
 export async function describeStack(
   StackName: string,
-  client = new CloudFormationClient({}),
+  client = openClient(CloudFormationClient),
 ): Promise<Stack | undefined> {
   try {
     return (await client.send(new DescribeStacksCommand({ StackName }))).Stacks?.[0];
@@ -24,7 +25,7 @@ export async function describeStack(
  */
 export async function liftProtection(
   StackName: string,
-  client = new CloudFormationClient({}),
+  client = openClient(CloudFormationClient),
 ): Promise<void> {
   if (!(await describeStack(StackName, client))?.EnableTerminationProtection) return;
   const lifted = { StackName, EnableTerminationProtection: false };

@@ -4,6 +4,7 @@ import { CloudFormationClient, paginateDescribeStacks } from "@aws-sdk/client-cl
 import { qualifierOf } from "../../core/contracts/config/account.ts";
 import { archivesOf, softwareParameters } from "../../infra/machines/software.ts";
 import { UserError } from "../../views/errors.ts";
+import { openClient } from "../../views/sources/aws.ts";
 import { copySoftware, readParameter } from "../commands/software.ts";
 import type { Configured } from "../deployment.ts";
 import { allOf } from "../destroy/aws.ts";
@@ -101,7 +102,7 @@ async function findBootstrapStack({ config }: Job, stack: Stack): Promise<string
   const bucket = bootstrapName("assets", config);
   const list = (identity: Identity) =>
     allOf(
-      paginateDescribeStacks({ client: new CloudFormationClient(identity) }, {}),
+      paginateDescribeStacks({ client: openClient(CloudFormationClient, identity) }, {}),
       (page) => page.Stacks,
     );
   let stacks = await list({}).catch(unlessDenied);

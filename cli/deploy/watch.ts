@@ -6,6 +6,7 @@ import { InstanceId } from "../../core/contracts/ids.ts";
 import { CODES } from "../../core/contracts/stored/table.ts";
 import { scriptLinesOf } from "../../core/contracts/util/boot-log.ts";
 import { oneLine } from "../../core/contracts/util/text.ts";
+import { openClient } from "../../views/sources/aws.ts";
 import { readFirstStart } from "../../views/sources/table.ts";
 import type { Configured } from "../deployment.ts";
 import { print } from "../output.ts";
@@ -35,8 +36,8 @@ export async function withProgress(
   if (groups.length === 0) return deploy();
   const since = new Date();
   const [autoScaling, ec2] = [
-    new AutoScalingClient(REQUEST_TIMEOUT_CONFIG),
-    new EC2Client(REQUEST_TIMEOUT_CONFIG),
+    openClient(AutoScalingClient, REQUEST_TIMEOUT_CONFIG),
+    openClient(EC2Client, REQUEST_TIMEOUT_CONFIG),
   ];
   const printed = new Set<string>();
   let hasDeployEnded = false;

@@ -11,6 +11,7 @@ import {
 import { counted } from "../../core/contracts/util/text.ts";
 import { formatTime } from "../../core/contracts/util/time.ts";
 import { UserError } from "../../views/errors.ts";
+import { openClient } from "../../views/sources/aws.ts";
 import { LONG_RETRY_CONFIG, unlessGone } from "./aws.ts";
 
 /** The bucket parameters that every S3 call takes. */
@@ -24,7 +25,7 @@ export class ObjectLockError extends UserError {}
 
 /** Says until when a compliance-mode lock protects the bucket's current objects; undefined if they have no such lock. */
 export async function describeLock(target: Target): Promise<string | undefined> {
-  const client = new S3Client(LONG_RETRY_CONFIG);
+  const client = openClient(S3Client, LONG_RETRY_CONFIG);
   if (!(await hasObjectLock(client, target))) return undefined;
   const { Contents = [] } = await client.send(new ListObjectsV2Command(target));
   const objects = Contents.map(({ Key }) => ({ Key }));
@@ -36,7 +37,7 @@ export async function describeLock(target: Target): Promise<string | undefined> 
  * @throws {ObjectLockError} if compliance-mode locks remain, after everything else is deleted.
  */
 export async function deleteBucket(target: Target): Promise<void> {
-  const client = new S3Client(LONG_RETRY_CONFIG);
+  const client = openClient(S3Client, LONG_RETRY_CONFIG);
   // S3 refuses this header for buckets without Object Lock.
   const bypass = (await hasObjectLock(client, target)) && { BypassGovernanceRetention: true };
   /**

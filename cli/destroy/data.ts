@@ -6,6 +6,7 @@ import { paginateListSecrets, SecretsManagerClient } from "@aws-sdk/client-secre
 import type { Config } from "../../core/contracts/config/index.ts";
 import { DEPLOYMENT_TAG } from "../../core/contracts/names.ts";
 import { counted } from "../../core/contracts/util/text.ts";
+import { openClient } from "../../views/sources/aws.ts";
 import { print } from "../output.ts";
 import { allOf, LONG_RETRY_CONFIG, unlessGone } from "./aws.ts";
 import { ObjectLockError } from "./buckets.ts";
@@ -23,7 +24,7 @@ export async function findData(config: Config): Promise<Item[]> {
   const tagged = await listTagged(config, LONG_RETRY_CONFIG);
   const secrets = await allOf(
     paginateListSecrets(
-      { client: new SecretsManagerClient(LONG_RETRY_CONFIG) },
+      { client: openClient(SecretsManagerClient, LONG_RETRY_CONFIG) },
       { IncludePlannedDeletion: true },
     ),
     (page) => page.SecretList,
@@ -96,7 +97,7 @@ export function printData(items: readonly Item[], { withCost = false } = {}): vo
 /** The ARNs of all resources with the deployment's tag. @param options of the AWS client. */
 export function listTagged(config: Config, options: object): Promise<string[]> {
   const pages = paginateGetResources(
-    { client: new ResourceGroupsTaggingAPIClient(options) },
+    { client: openClient(ResourceGroupsTaggingAPIClient, options) },
     { TagFilters: [{ Key: DEPLOYMENT_TAG, Values: [config.name] }] },
   );
   return allOf(pages, (page) =>

@@ -14,6 +14,7 @@ import { expandEntries, selects } from "../../core/contracts/config/group-names.
 import type { Group } from "../../core/contracts/config/groups.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
 import { HOOKS } from "../../core/contracts/names.ts";
+import { openClient } from "../../views/sources/aws.ts";
 import { connectTable, tableOfStack } from "../deployment.ts";
 import type { Step } from "../steps.ts";
 import { allOf, LONG_RETRY_CONFIG } from "./aws.ts";
@@ -31,7 +32,7 @@ export async function planHooks(
   { name: ownName, cluster, groups, mode }: Config,
   { others }: Stacks,
 ): Promise<{ readonly steps: Step[]; readonly notes: string[] }> {
-  const client = new AutoScalingClient(LONG_RETRY_CONFIG);
+  const client = openClient(AutoScalingClient, LONG_RETRY_CONFIG);
   const attached = cluster ? [] : groups.filter(({ site }) => !site);
   const existing = await listGroups(
     client,

@@ -37,6 +37,7 @@ import { caParameter } from "../../core/contracts/stored/certificates.ts";
 import { clusterSecrets } from "../../core/contracts/stored/first-start.ts";
 import { KEPT_VOLUME_TAGS, SNAPSHOT_TAGS } from "../../core/contracts/stored/local-data.ts";
 import { softwareParameters } from "../../infra/machines/software.ts";
+import { openClient } from "../../views/sources/aws.ts";
 import { PRICES } from "../deploy/prices.ts";
 import { allOf, LONG_RETRY_CONFIG, unlessGone, waitUntil } from "./aws.ts";
 import { deleteBucket, describeLock } from "./buckets.ts";
@@ -104,21 +105,23 @@ export const KINDS: readonly Kind[] = [
     cost: `${BY_SIZE}, until the logs expire`,
     find: findLogGroups,
     delete: (logGroupName) =>
-      new CloudWatchLogsClient(LONG_RETRY_CONFIG).send(new DeleteLogGroupCommand({ logGroupName })),
+      openClient(CloudWatchLogsClient, LONG_RETRY_CONFIG).send(
+        new DeleteLogGroupCommand({ logGroupName }),
+      ),
   },
   {
     noun: "Prometheus workspace",
     cost: `${BY_SIZE}, until the metrics expire`,
     find: byTag("aps", "workspace/"),
     delete: (workspaceId) =>
-      new AmpClient(LONG_RETRY_CONFIG).send(new DeleteWorkspaceCommand({ workspaceId })),
+      openClient(AmpClient, LONG_RETRY_CONFIG).send(new DeleteWorkspaceCommand({ workspaceId })),
   },
   {
     noun: "ECR repo",
     cost: BY_SIZE,
     find: byTag("ecr", "repository/"),
     delete: (repositoryName) =>
-      new ECRClient(LONG_RETRY_CONFIG).send(
+      openClient(ECRClient, LONG_RETRY_CONFIG).send(
         new DeleteRepositoryCommand({ repositoryName, force: true }),
       ),
   },
@@ -128,7 +131,7 @@ export const KINDS: readonly Kind[] = [
     note: "AWS Backup keeps its backups for 35 days",
     find: byTag("elasticfilesystem", "file-system/"),
     delete: (FileSystemId) =>
-      new EFSClient(LONG_RETRY_CONFIG).send(new DeleteFileSystemCommand({ FileSystemId })),
+      openClient(EFSClient, LONG_RETRY_CONFIG).send(new DeleteFileSystemCommand({ FileSystemId })),
   },
   {
     noun: "EBS volume",
@@ -136,7 +139,7 @@ export const KINDS: readonly Kind[] = [
     note: "any backups stay in AWS Backup",
     async find({ config }) {
       const pages = paginateDescribeVolumes(
-        { client: new EC2Client(LONG_RETRY_CONFIG) },
+        { client: openClient(EC2Client, LONG_RETRY_CONFIG) },
         jobVolumesFilter(config),
       );
       return allOf(pages, (page) => page.Volumes?.map(({ VolumeId: id = "" }) => ({ id })));
@@ -161,7 +164,7 @@ export const KINDS: readonly Kind[] = [
     cost: BY_SIZE,
     find: findImages,
     delete: (ImageId) =>
-      new EC2Client(LONG_RETRY_CONFIG).send(
+      openClient(EC2Client, LONG_RETRY_CONFIG).send(
         new DeregisterImageCommand({ ImageId, DeleteAssociatedSnapshots: true }),
       ),
   },
@@ -172,7 +175,7 @@ export const KINDS: readonly Kind[] = [
     find: findSecrets,
     // With a recovery window, the name would stay taken for up to 30 days.
     delete: (SecretId) =>
-      new SecretsManagerClient(LONG_RETRY_CONFIG).send(
+      openClient(SecretsManagerClient, LONG_RETRY_CONFIG).send(
         new DeleteSecretCommand({ SecretId, ForceDeleteWithoutRecovery: true }),
       ),
   },
@@ -183,7 +186,7 @@ export const KINDS: readonly Kind[] = [
     note: `AWS keeps it disabled for ${KEY_WAIT_DAYS} days, free of charge`,
     find: findKeys,
     delete: (KeyId) =>
-      new KMSClient(LONG_RETRY_CONFIG).send(
+      openClient(KMSClient, LONG_RETRY_CONFIG).send(
         new ScheduleKeyDeletionCommand({ KeyId, PendingWindowInDays: KEY_WAIT_DAYS }),
       ),
   },
@@ -192,7 +195,8 @@ export const KINDS: readonly Kind[] = [
     cost: "free, or $0.05 a month in the advanced tier",
     isCredential: true,
     find: findParameters,
-    delete: (Name) => new SSMClient(LONG_RETRY_CONFIG).send(new DeleteParameterCommand({ Name })),
+    delete: (Name) =>
+      openClient(SSMClient, LONG_RETRY_CONFIG).send(new DeleteParameterCommand({ Name })),
   },
 ];
 
@@ -203,7 +207,10 @@ function snapshotKind(noun: string, tag: string, cost: string): Kind {
     cost,
     async find({ config }) {
       const own = { Filters: [{ Name: `tag:${tag}`, Values: [config.name] }], OwnerIds: ["self"] };
-      const pages = paginateDescribeSnapshots({ client: new EC2Client(LONG_RETRY_CONFIG) }, own);
+      const pages = paginateDescribeSnapshots(
+        { client: openClient(EC2Client, LONG_RETRY_CONFIG) },
+        own,
+      );
       // Skip AWS Backup's snapshots: they inherit the volume's tags, but EC2 refuses to delete them.
       return allOf(pages, (page) =>
         page.Snapshots?.filter(
@@ -212,7 +219,7 @@ function snapshotKind(noun: string, tag: string, cost: string): Kind {
       );
     },
     delete: (SnapshotId) =>
-      new EC2Client(LONG_RETRY_CONFIG).send(new DeleteSnapshotCommand({ SnapshotId })),
+      openClient(EC2Client, LONG_RETRY_CONFIG).send(new DeleteSnapshotCommand({ SnapshotId })),
   };
 }
 
@@ -234,7 +241,7 @@ async function findBuckets(scope: Scope): Promise<Found[]> {
 
 /** Waits until the table is gone, since commands find a deployment's table by its name prefix. */
 async function deleteTable(TableName: string): Promise<void> {
-  const client = new DynamoDBClient(LONG_RETRY_CONFIG);
+  const client = openClient(DynamoDBClient, LONG_RETRY_CONFIG);
   await waitUntil(`deleting ${TableName}`, 10, async () => {
     const describe = new DescribeTableCommand({ TableName });
     const { Table } = (await client.send(describe).catch(unlessGone)) ?? {};
@@ -251,7 +258,7 @@ export async function findLogGroups(
   { config: { name } }: Pick<Scope, "config">,
   options: object = LONG_RETRY_CONFIG,
 ): Promise<Found[]> {
-  const client = new CloudWatchLogsClient(options);
+  const client = openClient(CloudWatchLogsClient, options);
   const pages = paginateDescribeLogGroups({ client }, { logGroupNamePattern: name });
   const candidate = new RegExp(`(^|/)${name}(/|-(${Object.keys(STACKS).join("|")})\\b)`);
   // AWS creates these log groups without tags: for a function that the CDK adds to the network, and for image builds.
@@ -270,7 +277,7 @@ export async function findLogGroups(
 }
 
 function deleteVolume(VolumeId: string): Promise<unknown> {
-  return new EC2Client(LONG_RETRY_CONFIG).send(new DeleteVolumeCommand({ VolumeId }));
+  return openClient(EC2Client, LONG_RETRY_CONFIG).send(new DeleteVolumeCommand({ VolumeId }));
 }
 
 /** The pools' EBS volumes with `keep: true`, including those of removed pools. @param options of the AWS client. */
@@ -279,7 +286,7 @@ export function findKeptVolumes(
   options: object = LONG_RETRY_CONFIG,
 ): Promise<{ readonly id: string; readonly key: string; readonly hasData: boolean }[]> {
   const Filters = [{ Name: `tag:${DEPLOYMENT_TAG}`, Values: [name] }];
-  const pages = paginateDescribeVolumes({ client: new EC2Client(options) }, { Filters });
+  const pages = paginateDescribeVolumes({ client: openClient(EC2Client, options) }, { Filters });
   return allOf(pages, (page) =>
     page.Volumes?.flatMap(({ VolumeId: id = "", Tags }) => {
       const key = Tags?.find(({ Key }) => Key === KEPT_VOLUME_TAGS.key)?.Value;
@@ -303,7 +310,7 @@ function recipeOf(deployment: string): string {
 async function findImages({ config: { name } }: Scope): Promise<Found[]> {
   const recipe = new RegExp(`:image/${recipeOf(name)}/`);
   const pages = paginateDescribeImages(
-    { client: new EC2Client(LONG_RETRY_CONFIG) },
+    { client: openClient(EC2Client, LONG_RETRY_CONFIG) },
     { Owners: ["self"], Filters: [{ Name: "name", Values: [`${name}-*`] }] },
   );
   return (await allOf(pages, (page) => page.Images))
@@ -334,7 +341,7 @@ async function findSecrets({ config, secrets: all }: Scope): Promise<Found[]> {
 
 async function findKeys(scope: Scope): Promise<Found[]> {
   const { name, rotate } = scope.config;
-  const client = new KMSClient(LONG_RETRY_CONFIG);
+  const client = openClient(KMSClient, LONG_RETRY_CONFIG);
   const claimed = (await findSecrets(scope)).flatMap(({ id, isUnclaimed }) =>
     isUnclaimed ? [] : id,
   );
@@ -354,7 +361,7 @@ async function findKeys(scope: Scope): Promise<Found[]> {
 /** The parameters that a cluster's functions, its image builds and `drover software` create. */
 async function findParameters({ config: { name, cluster } }: Scope): Promise<Found[]> {
   if (!cluster) return [];
-  const client = new SSMClient(LONG_RETRY_CONFIG);
+  const client = openClient(SSMClient, LONG_RETRY_CONFIG);
   const names = [caParameter(name), imageParameter(name, "arm64"), imageParameter(name, "amd64")];
   const paths = [softwareParameters(name).copied.replace(/\/\w+$/, ""), introductionsPath(name)];
   const found: Found[] = [];

@@ -8,6 +8,7 @@ import {
   type Tag,
 } from "@aws-sdk/client-ec2";
 import { UserError } from "../../views/errors.ts";
+import { openClient } from "../../views/sources/aws.ts";
 import type { Step } from "../steps.ts";
 import { allOf, LONG_RETRY_CONFIG, unlessGone, waitUntil } from "./aws.ts";
 import type { Stack } from "./stacks.ts";
@@ -27,7 +28,7 @@ export async function planNetwork(
       each.idsOf(`AWS::EC2::${type}`, { orFailed: true }),
     ),
   );
-  const client = new EC2Client(LONG_RETRY_CONFIG);
+  const client = openClient(EC2Client, LONG_RETRY_CONFIG);
   const foreign = await findForeign(client, vpcId, ownIds).catch((error: Error) => {
     if (error.name === "UnauthorizedOperation") return [];
     throw error;

@@ -18,6 +18,7 @@ import { createServerDnsRecords } from "../../core/clients/aws/cloud-map.ts";
 import { chunksOf, isNamed } from "../../core/clients/aws/sdk.ts";
 import { DEPLOYMENT_TAG } from "../../core/contracts/names.ts";
 import { counted } from "../../core/contracts/util/text.ts";
+import { openClient } from "../../views/sources/aws.ts";
 import type { Step } from "../steps.ts";
 import { allOf, LONG_RETRY_CONFIG, unlessGone, waitUntil } from "./aws.ts";
 import type { Stack } from "./stacks.ts";
@@ -29,7 +30,7 @@ export function silenceAlarms(stacks: readonly Stack[]): Step[] {
   const alarms = stacks.flatMap((stack) => stack.idsOf("AWS::CloudWatch::Alarm"));
   if (alarms.length === 0) return [];
   const run = async (): Promise<void> => {
-    const client = new CloudWatchClient(LONG_RETRY_CONFIG);
+    const client = openClient(CloudWatchClient, LONG_RETRY_CONFIG);
     for (const AlarmNames of chunksOf(alarms, ALARMS_PER_CALL)) {
       await client.send(new DisableAlarmActionsCommand({ AlarmNames }));
     }
@@ -63,7 +64,7 @@ function belongsToDeployment({ Tags = [] }: AutoScalingGroup, deployment: string
  * with scale-in protection.
  */
 async function terminateInstances(stack: Stack, deployment: string): Promise<Step[]> {
-  const client = new AutoScalingClient(LONG_RETRY_CONFIG);
+  const client = openClient(AutoScalingClient, LONG_RETRY_CONFIG);
   // Include groups in CREATE_FAILED: such a group exists if CloudFormation has only timed out waiting for its instances.
   const ids = stack.idsOf("AWS::AutoScaling::AutoScalingGroup", { orFailed: true });
   const groups = (await listGroups(client, ids)).filter((group) =>
@@ -100,7 +101,7 @@ async function terminateInstances(stack: Stack, deployment: string): Promise<Ste
 async function detachTargetGroups(stack: Stack, deployment: string): Promise<Step[]> {
   const arns = stack.idsOf("AWS::ElasticLoadBalancingV2::TargetGroup");
   if (arns.length === 0) return [];
-  const client = new AutoScalingClient(LONG_RETRY_CONFIG);
+  const client = openClient(AutoScalingClient, LONG_RETRY_CONFIG);
   const pages = paginateDescribeAutoScalingGroups({ client }, {});
   return (await allOf(pages, (page) => page.AutoScalingGroups)).flatMap((group) => {
     const { AutoScalingGroupName } = group;
@@ -116,7 +117,7 @@ async function detachTargetGroups(stack: Stack, deployment: string): Promise<Ste
 
 /** Users attach some of Drover's policies to their own roles, and IAM refuses to delete an attached policy. */
 async function detachPolicies(stack: Stack, ownRoles: readonly string[]): Promise<Step[]> {
-  const client = new IAMClient(LONG_RETRY_CONFIG);
+  const client = openClient(IAMClient, LONG_RETRY_CONFIG);
   const steps: Step[] = [];
   for (const PolicyArn of stack.idsOf("AWS::IAM::ManagedPolicy")) {
     const pages = paginateListEntitiesForPolicy({ client }, { PolicyArn });
@@ -138,7 +139,10 @@ async function detachPolicies(stack: Stack, ownRoles: readonly string[]): Promis
  * again, since Drover's functions are deleted before this step.
  */
 function deleteRecords(serviceId: string): Step {
-  const servers = createServerDnsRecords(new ServiceDiscoveryClient(LONG_RETRY_CONFIG), serviceId);
+  const servers = createServerDnsRecords(
+    openClient(ServiceDiscoveryClient, LONG_RETRY_CONFIG),
+    serviceId,
+  );
   const isEmpty = async (): Promise<boolean> => {
     const records = await servers.list().catch((error: Error) => {
       if (isNamed(error.cause, "ServiceNotFound")) return new Map<string, unknown>();

@@ -16,6 +16,7 @@ import { tryParseJson } from "../../core/clients/stored-token.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
 import { STACKS } from "../../core/contracts/names.ts";
 import { UserError } from "../../views/errors.ts";
+import { openClient } from "../../views/sources/aws.ts";
 import { liftProtection } from "../deploy/stack-status.ts";
 import { allOf, LONG_RETRY_CONFIG, unlessGone, waitUntil } from "./aws.ts";
 
@@ -100,7 +101,7 @@ interface ListedStack extends Pick<Stack, "id" | "status"> {
 
 /** All stacks of one deployment, and the stack Automation of every other deployment. */
 async function readStacks(name: string): Promise<ListedStack[]> {
-  const client = new CloudFormationClient(LONG_RETRY_CONFIG);
+  const client = openClient(CloudFormationClient, LONG_RETRY_CONFIG);
   const stacks = await allOf(paginateDescribeStacks({ client }, {}), (page) => page.Stacks);
   const listed: ListedStack[] = [];
   for (const { StackName = "", StackId: id = "", StackStatus: status = "" } of stacks) {
@@ -120,7 +121,7 @@ async function readStacks(name: string): Promise<ListedStack[]> {
 }
 
 function readResources(StackName: string): Promise<StackResourceSummary[]> {
-  const client = new CloudFormationClient(LONG_RETRY_CONFIG);
+  const client = openClient(CloudFormationClient, LONG_RETRY_CONFIG);
   const pages = paginateListStackResources({ client }, { StackName });
   return allOf(pages, (page) => page.StackResourceSummaries);
 }
@@ -131,7 +132,9 @@ function readResources(StackName: string): Promise<StackResourceSummary[]> {
  */
 async function refuseConstruct(Name: string): Promise<void> {
   const command = new DescribeEventBusCommand({ Name });
-  const bus = await new EventBridgeClient(LONG_RETRY_CONFIG).send(command).catch(unlessGone);
+  const bus = await openClient(EventBridgeClient, LONG_RETRY_CONFIG)
+    .send(command)
+    .catch(unlessGone);
   if (!bus?.Description?.startsWith(DESCRIPTION_PREFIX)) return;
   throw new UserError(
     `nothing was changed: ${Name} is deployed by a CDK app of your own. Remove it there, and then run this command again for the data that remains`,
@@ -140,7 +143,7 @@ async function refuseConstruct(Name: string): Promise<void> {
 
 /** The names of all deployments in the account and Region, also of those that are constructs in an app of the user's. */
 export async function listDeployments(NextToken?: string): Promise<string[]> {
-  const page = await new EventBridgeClient(LONG_RETRY_CONFIG).send(
+  const page = await openClient(EventBridgeClient, LONG_RETRY_CONFIG).send(
     new ListEventBusesCommand({ NextToken }),
   );
   const buses = (page.EventBuses ?? []).filter((bus) =>
@@ -161,7 +164,7 @@ const GONE_WITH_GROUP = ["AWS::AutoScaling::ScalingPolicy", "AWS::AutoScaling::W
 
 /** Lifts the termination protection, and deletes the stack. @throws {UserError} with the resources that stay, and why. */
 export async function deleteStack({ name, id: StackName, status }: Stack): Promise<void> {
-  const client = new CloudFormationClient(LONG_RETRY_CONFIG);
+  const client = openClient(CloudFormationClient, LONG_RETRY_CONFIG);
   const describe = async () =>
     (await client.send(new DescribeStacksCommand({ StackName }))).Stacks?.[0];
   await liftProtection(StackName, client);

@@ -11,6 +11,7 @@ import {
   describeSelector,
   type ServerSelector,
 } from "../../core/contracts/config/server-selector.ts";
+import { openClient } from "../../views/sources/aws.ts";
 import { resolveHost } from "../resolve-host.ts";
 import { ok, type Result, type Subject, wrong } from "./finding.ts";
 
@@ -30,7 +31,7 @@ async function checkSelector(
   section: ServerSection,
   config: Config,
 ): Promise<Result[]> {
-  const { length } = await listServerInstances(new EC2Client({}), selector, config);
+  const { length } = await listServerInstances(openClient(EC2Client), selector, config);
   const text = `${describeSelector(selector)}: ${length} running in ${config.vpc?.id}`;
   if (length > 0) return [ok(text)];
   return [wrong(text, `start the servers, or correct the field ${section}.servers`)];

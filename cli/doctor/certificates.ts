@@ -3,6 +3,7 @@ import { type Parameter, paginateGetParametersByPath, SSMClient } from "@aws-sdk
 import { introductionsPath } from "../../core/contracts/config/cluster.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
 import { certificatePaths } from "../../core/contracts/stored/certificates.ts";
+import { openClient } from "../../views/sources/aws.ts";
 import { ok, type Result, unsure } from "./finding.ts";
 
 /**
@@ -32,7 +33,7 @@ const machineOf = ({ Name = "" }: Parameter): string => basename(Name);
 
 /** The first non-empty page of the parameters under a path. Earlier pages can be empty. */
 async function readFirstPage(Path: string): Promise<Parameter[]> {
-  const pages = paginateGetParametersByPath({ client: new SSMClient({}) }, { Path });
+  const pages = paginateGetParametersByPath({ client: openClient(SSMClient) }, { Path });
   for await (const { Parameters = [] } of pages) if (Parameters.length > 0) return Parameters;
   return [];
 }

@@ -9,6 +9,7 @@ import { CODES } from "../../core/contracts/stored/table.ts";
 import { archivesOf, softwareParameters } from "../../infra/machines/software.ts";
 import { errorsOf } from "../../views/problems/problem.ts";
 import { problemsOf, readServerHealth } from "../../views/servers.ts";
+import { openClient } from "../../views/sources/aws.ts";
 import { readFirstStart, readRecords, type TableConnection } from "../../views/sources/table.ts";
 import { readParameter } from "../commands/software.ts";
 import { withConfig } from "../deployment.ts";
@@ -64,7 +65,7 @@ export async function checkServers(
   table: TableConnection | undefined,
 ): Promise<Result[]> {
   const servers = groupName(name, "servers");
-  const [group] = await listGroups(new AutoScalingClient({}), [servers]);
+  const [group] = await listGroups(openClient(AutoScalingClient), [servers]);
   if (!group) return [wrong(`there is no group ${servers}`, withConfig("drover deploy", file))];
   const { members } = readScalingGroup(group);
   const { length } = members.filter(isInService);

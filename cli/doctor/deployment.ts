@@ -21,6 +21,7 @@ import { ifUnreadable } from "../../core/engine/stored.ts";
 import { statusOf } from "../../core/nodes/status.ts";
 import { errorsOf } from "../../views/problems/problem.ts";
 import { siteStateOf } from "../../views/sites.ts";
+import { openClient } from "../../views/sources/aws.ts";
 import { type FunctionQueue, findQueues } from "../../views/sources/dead-letters.ts";
 import {
   readMode,
@@ -230,7 +231,7 @@ async function checkCredentials(table: TableConnection, config: Config): Promise
 
 /** Whether the functions' triggers are enabled, and the account's concurrency quota is sufficient. */
 async function checkFunctions(config: Config): Promise<Result[]> {
-  const client = new LambdaClient({});
+  const client = openClient(LambdaClient);
   const names = functionsOf(config);
   const mappings = names.map(async (name): Promise<Result[]> => {
     const FunctionName = `${config.name}-${name}`;
@@ -261,7 +262,7 @@ async function checkFunctions(config: Config): Promise<Result[]> {
  * Checks that the rules that route events to the functions are enabled, and that the bus's policy restricts who may put events.
  */
 async function checkEvents(config: Config, bus: string, file: string): Promise<Result[]> {
-  const events = new EventBridgeClient({});
+  const events = openClient(EventBridgeClient);
   const { Policy = "{}" } = await events.send(new DescribeEventBusCommand({ Name: bus }));
   const { Statement = [] }: { Statement?: { Sid?: string; Effect: string }[] } = JSON.parse(Policy);
   const { Rules: rules = [] } = await events.send(new ListRulesCommand({ EventBusName: bus }));

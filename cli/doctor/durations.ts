@@ -3,6 +3,7 @@ import { type Config, functionsOf } from "../../core/contracts/config/index.ts";
 import { MEGABYTES, memoryOf } from "../../core/contracts/config/size.ts";
 import { FUNCTIONS, type FunctionName } from "../../core/contracts/functions.ts";
 import { addSeconds, timingsOf } from "../../core/contracts/util/time.ts";
+import { openClient } from "../../views/sources/aws.ts";
 import { ok, type Result, wrong } from "./finding.ts";
 
 /** Shares of a function's timeout. The note comes before half of it, when the sweep stops reading its sources. */
@@ -14,7 +15,7 @@ const PERIOD_SECONDS = 3 * 3_600;
 export async function checkDurations(config: Config, now: Date): Promise<Result[]> {
   if ("off" in config.alarms) return [];
   const names = functionsOf(config).filter((name) => FUNCTIONS[name].everyMinutes);
-  const { MetricDataResults = [] } = await new CloudWatchClient({}).send(
+  const { MetricDataResults = [] } = await openClient(CloudWatchClient).send(
     new GetMetricDataCommand({
       StartTime: addSeconds(now, -PERIOD_SECONDS),
       EndTime: now,

@@ -1,6 +1,7 @@
 import { CloudWatchClient, GetMetricDataCommand } from "@aws-sdk/client-cloudwatch";
 import { restoreTestName } from "../../core/contracts/stored/snapshots.ts";
 import { addSeconds, secondsOf } from "../../core/contracts/util/time.ts";
+import { openClient } from "../../views/sources/aws.ts";
 import { ok, type Result, wrong } from "./finding.ts";
 
 /** CodeBuild's "Concurrently running builds for Linux/Medium environment". */
@@ -37,7 +38,7 @@ const RESULTS = [
 
 /** @returns undefined if the test has neither run nor been triggered in two days. */
 async function readLastResult(name: string, now: Date): Promise<string | undefined> {
-  const { MetricDataResults = [] } = await new CloudWatchClient({}).send(
+  const { MetricDataResults = [] } = await openClient(CloudWatchClient).send(
     new GetMetricDataCommand({
       StartTime: addSeconds(now, -secondsOf("2d")),
       EndTime: now,

@@ -11,12 +11,13 @@ import type { Group } from "../../core/contracts/config/groups.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
 import { ZONE_REBALANCING } from "../../core/contracts/config/zone-rebalancing.ts";
 import { quoted } from "../../core/contracts/util/text.ts";
+import { openClient } from "../../views/sources/aws.ts";
 import { ok, type Result, wrong } from "./finding.ts";
 
 /** Checks that nothing else sets the size of a group that has `capacity`. A scheduled action may set the minimum and maximum. */
 export async function checkScaling({ name, capacity }: Group): Promise<Result[]> {
   if (!capacity) return [];
-  const config = { client: new AutoScalingClient({}) };
+  const config = { client: openClient(AutoScalingClient) };
   const [group] = await listGroups(config.client, [name]);
   if (!group) return [];
   if (hasWeights(group)) {

@@ -26,6 +26,7 @@ import { watchedIn } from "../../core/contracts/config/watched.ts";
 import { lifecycleOf, NEEDED_PROCESSES } from "../../core/contracts/lifecycle.ts";
 import { explain } from "../../views/errors.ts";
 import { formatDuration } from "../../views/format.ts";
+import { openClient } from "../../views/sources/aws.ts";
 import { ok, type Result, unsure, wrong } from "./finding.ts";
 import { checkZones } from "./scaling.ts";
 
@@ -37,7 +38,7 @@ export async function checkGroup(
   config: Config,
   mode: string | undefined,
 ): Promise<Result[]> {
-  const client = new AutoScalingClient({});
+  const client = openClient(AutoScalingClient);
   const [found] = await listGroups(client, [group.name]);
   if (!found && config.cluster)
     return [
@@ -192,14 +193,17 @@ const IDS_PER_CALL = 50;
 
 /** Whether Systems Manager reaches the in-service instances, which Drover needs to restart their agents. */
 export async function checkAgents({ name }: Group): Promise<Result[]> {
-  const [{ Instances = [] } = {}] = await listGroups(new AutoScalingClient({}), [name]);
+  const [{ Instances = [] } = {}] = await listGroups(openClient(AutoScalingClient), [name]);
   const inService = Instances.flatMap(({ InstanceId, LifecycleState }) =>
     InstanceId && lifecycleOf(LifecycleState).stage === "in-service" ? [InstanceId] : [],
   );
   const online = new Set<string | undefined>();
   for (const Values of chunksOf(inService, IDS_PER_CALL)) {
     const Filters = [{ Key: "InstanceIds", Values }];
-    const pages = paginateDescribeInstanceInformation({ client: new SSMClient({}) }, { Filters });
+    const pages = paginateDescribeInstanceInformation(
+      { client: openClient(SSMClient) },
+      { Filters },
+    );
     for await (const { InstanceInformationList = [] } of pages) {
       const reached = InstanceInformationList.filter(({ PingStatus }) => PingStatus === "Online");
       for (const { InstanceId } of reached) online.add(InstanceId);
@@ -221,7 +225,7 @@ export async function checkAgents({ name }: Group): Promise<Result[]> {
 export async function checkNetwork(config: Config): Promise<Result[]> {
   const { vpc, region } = config;
   if (!vpc) return [ok("Drover's own stack creates the subnets and their routes to the AWS APIs")];
-  const client = new EC2Client({});
+  const client = openClient(EC2Client);
   const Filters = [{ Name: "subnet-id", Values: vpc.privateSubnetIds }];
   const { Subnets = [] } = await client.send(new DescribeSubnetsCommand({ Filters }));
   const tables = await readRouteTables(client, vpc.id);
@@ -285,7 +289,7 @@ export function classifySubnetRoute({ SubnetId }: Subnet, tables: readonly Route
 
 /** The secrets that Drover needs. Their values are not read. */
 export async function checkSecrets(config: Config): Promise<Result[]> {
-  const client = new SecretsManagerClient({});
+  const client = openClient(SecretsManagerClient);
   const { slack, webhook } = config.notifications ?? {};
   const secrets = new Map([
     ...watchedIn(config).map(({ secret, fields }) => [secret, fields[0]] as const),

@@ -12,6 +12,7 @@ import { runningVersions } from "../../core/contracts/stored/server-health.ts";
 import { MINIMUM_ATTACHED_NOMAD, versionChangeRefusal } from "../../core/contracts/versions.ts";
 import { describeVersions, readServerHealth } from "../../views/servers.ts";
 import { describeMissingAnswer } from "../../views/sources/answer.ts";
+import { openClient } from "../../views/sources/aws.ts";
 import { askServer } from "../../views/sources/servers.ts";
 import type { TableConnection } from "../../views/sources/table.ts";
 import { ok, type Result, wrong } from "./finding.ts";
@@ -20,7 +21,7 @@ import { ok, type Result, wrong } from "./finding.ts";
 export async function checkLaunchedVersions(
   config: ClusterDeployment,
   table: TableConnection,
-  client = new AutoScalingClient({}),
+  client = openClient(AutoScalingClient),
 ): Promise<Result[]> {
   const health = await readServerHealth(table);
   const running = health && runningVersions(health);

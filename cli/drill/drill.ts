@@ -9,6 +9,7 @@ import type { JobRef } from "../../core/cluster/ports/workloads.ts";
 import type { Product } from "../../core/contracts/stored/snapshots.ts";
 import { secondsBetween, secondsOf } from "../../core/contracts/util/time.ts";
 import { UserError } from "../../views/errors.ts";
+import { openClient } from "../../views/sources/aws.ts";
 import type { TableConnection } from "../../views/sources/table.ts";
 import type { Configured } from "../deployment.ts";
 import type { Result } from "../doctor/finding.ts";
@@ -39,8 +40,8 @@ export class Drill extends Verification {
   declare readonly options: DrillOptions;
   readonly table: () => Promise<TableConnection>;
   readonly withinSeconds: number;
-  readonly autoScaling = new AutoScalingClient({});
-  readonly ec2 = new EC2Client({});
+  readonly autoScaling = openClient(AutoScalingClient);
+  readonly ec2 = openClient(EC2Client);
   readonly nodeCache = createClusterCache();
   readonly listServices = createServicesReader();
   /** What continues in the cluster if the drill is interrupted now. */

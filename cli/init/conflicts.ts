@@ -8,6 +8,7 @@ import type { Config } from "../../core/contracts/config/index.ts";
 import { listed } from "../../core/contracts/util/text.ts";
 import { explain, isPortError, UserError } from "../../views/errors.ts";
 import { ask } from "../../views/sources/answer.ts";
+import { openClient } from "../../views/sources/aws.ts";
 import { askServer } from "../../views/sources/servers.ts";
 import { printError } from "../output.ts";
 import { readDeployedConfig } from "../plan/deployed.ts";
@@ -79,7 +80,7 @@ async function findTakeover(config: Config): Promise<string | undefined> {
 
 /** @returns undefined if the secret does not exist, or can't be read. */
 async function readSecret(name: string): Promise<string | undefined> {
-  const answer = await ask(() => fetchText(new SecretsManagerClient({}), name));
+  const answer = await ask(() => fetchText(openClient(SecretsManagerClient), name));
   if (answer.kind === "failed" && !isNamed(answer.error.cause, "ResourceNotFoundException"))
     warn(`can't check whether ${name} holds another cluster's token: ${explain(answer.error)}`);
   return answer.kind === "said" ? answer.value : undefined;

@@ -9,6 +9,7 @@ import type { Group } from "../../core/contracts/config/groups.ts";
 import { putHookCommand, terminateHookOf } from "../../core/contracts/config/hooks.ts";
 import { quoted } from "../../core/contracts/util/text.ts";
 import { formatDuration } from "../../views/format.ts";
+import { openClient } from "../../views/sources/aws.ts";
 import { ask } from "../input.ts";
 import { print } from "../output.ts";
 
@@ -36,7 +37,7 @@ export function missingSecret(name: string, token: string, file = ""): MissingRe
     what: `the secret ${name} with the token in ${file}`,
     command: `aws secretsmanager create-secret --name ${quoted(name)} --secret-string ${quoted(`file://${file}`)}`,
     create: () =>
-      new SecretsManagerClient({})
+      openClient(SecretsManagerClient)
         .send(new CreateSecretCommand({ Name: name, SecretString: token }))
         .then(() => `created the secret ${name}`)
         .catch((error: unknown) => {

@@ -7,6 +7,7 @@ import {
 } from "@aws-sdk/client-ec2";
 import type { ConfigInput } from "../../core/contracts/config/index.ts";
 import { UserError } from "../../views/errors.ts";
+import { openClient } from "../../views/sources/aws.ts";
 import { classifySubnetRoute, readRouteTables } from "../doctor/surroundings.ts";
 import type { Found } from "./file.ts";
 
@@ -14,7 +15,7 @@ type Network = Omit<NonNullable<ConfigInput["vpc"]>, "serverSecurityGroupIds">;
 
 /** Reads the groups' VPC, and picks one private subnet per zone, preferring subnets that the groups use. */
 export async function readNetwork(groups: readonly AutoScalingGroup[]): Promise<Found<Network>> {
-  const client = new EC2Client({});
+  const client = openClient(EC2Client);
   const subnetsBy = async (Name: string, Values: string[]) =>
     (await client.send(new DescribeSubnetsCommand({ Filters: [{ Name, Values }] }))).Subnets ?? [];
   // A group that names only zones launches into the default VPC.
@@ -68,7 +69,7 @@ export async function securityGroupsAt(hosts: readonly string[], vpc: string): P
     { Name: "addresses.private-ip-address", Values: [...hosts] },
     { Name: "vpc-id", Values: [vpc] },
   ];
-  const { NetworkInterfaces = [] } = await new EC2Client({}).send(
+  const { NetworkInterfaces = [] } = await openClient(EC2Client).send(
     new DescribeNetworkInterfacesCommand({ Filters }),
   );
   const ids = NetworkInterfaces.flatMap(({ Groups = [] }) =>

@@ -4,6 +4,7 @@ import { DescribeInstanceTypeOfferingsCommand, EC2Client } from "@aws-sdk/client
 import { type Document, parseDocument, type YAMLMap, type YAMLSeq } from "yaml";
 import { parseWritten } from "../../core/contracts/config/index.ts";
 import { withSoftware } from "../../infra/machines/software.ts";
+import { openClient } from "../../views/sources/aws.ts";
 import { findRegion, readCaller } from "../caller.ts";
 import { askOptional } from "../input.ts";
 import { warnOfOldSoftware } from "../old-software.ts";
@@ -125,7 +126,7 @@ function readExample(production = false): Document {
 async function findZones(example: Document): Promise<string[] | undefined> {
   const type = String(example.getIn(["cluster", "servers", "instanceType"]));
   const Filters = [{ Name: "instance-type", Values: [type] }];
-  const answer = await new EC2Client({})
+  const answer = await openClient(EC2Client)
     .send(new DescribeInstanceTypeOfferingsCommand({ LocationType: "availability-zone", Filters }))
     .catch(() => undefined);
   // Local Zones have longer names, such as us-east-1-bos-1a.

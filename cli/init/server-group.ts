@@ -12,6 +12,7 @@ import {
   type ServerSelector,
 } from "../../core/contracts/config/server-selector.ts";
 import { ask } from "../../views/sources/answer.ts";
+import { openClient } from "../../views/sources/aws.ts";
 import { resolveHost } from "../resolve-host.ts";
 import type { Found } from "./file.ts";
 import { findCommonPrefix, findPrefix, nameOf } from "./prefixes.ts";
@@ -88,7 +89,7 @@ async function instancesAt(addresses: readonly string[], { vpc }: Account): Prom
     { Name: "private-ip-address", Values: [...addresses] },
     { Name: "vpc-id", Values: [vpc.id] },
   ];
-  const answer = await new EC2Client({}).send(new DescribeInstancesCommand({ Filters }));
+  const answer = await openClient(EC2Client).send(new DescribeInstancesCommand({ Filters }));
   return (answer.Reservations ?? []).flatMap(({ Instances = [] }) => Instances.map(readInstance));
 }
 

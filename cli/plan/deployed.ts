@@ -16,6 +16,8 @@ import { hasKeptVolumes, withoutStandby } from "../../core/contracts/config/volu
 import { oneLine } from "../../core/contracts/util/text.ts";
 import { UserError } from "../../views/errors.ts";
 import { openServices } from "../../views/services.ts";
+import { openClient } from "../../views/sources/aws.ts";
+import { fetchThroughProxy } from "../../views/sources/proxy.ts";
 import { readSweepReport } from "../../views/sources/table.ts";
 import {
   groupNamesIn,
@@ -101,7 +103,7 @@ async function readStack(
   { id, name: StackName }: Stack,
   identity: Identity,
 ): Promise<StackTemplate | undefined> {
-  const client = new CloudFormationClient(identity);
+  const client = openClient(CloudFormationClient, identity);
   const { StackStatus, StackId: arn } = (await describeStack(StackName, client)) ?? {};
   if (!StackStatus || NEVER_CREATED.includes(StackStatus)) return undefined;
   const { TemplateBody = "" } = await client.send(new GetTemplateCommand({ StackName }));
@@ -121,11 +123,11 @@ export async function readDeployedConfig(
   identity: Identity,
 ): Promise<Config | undefined> {
   const FunctionName = `${deployment}-drain-client`;
-  const found = await new LambdaClient(identity)
+  const found = await openClient(LambdaClient, identity)
     .send(new GetFunctionCommand({ FunctionName }))
     .catch(unlessGone);
   if (!found) return undefined;
-  const response = await fetch(found.Code?.Location ?? "", {
+  const response = await fetchThroughProxy(found.Code?.Location ?? "", {
     signal: AbortSignal.timeout(DOWNLOAD_SECONDS * 1_000),
   });
   // The policy of an S3 endpoint may exclude the buckets of Lambda.
@@ -164,7 +166,7 @@ async function readFacts(
   ]);
   const [groups, tagged, keptVolumes, list, running, sweep, record] = await Promise.all([
     deployed.cluster
-      ? listGroups(new AutoScalingClient(identity), [...names]).catch(unlessDeniedOrGone)
+      ? listGroups(openClient(AutoScalingClient, identity), [...names]).catch(unlessDeniedOrGone)
       : [],
     readTagged(deployed, identity).catch(unlessDeniedOrGone),
     // A denial is not ignored here: if a retained volume were overlooked, the job would get an empty volume.
@@ -253,11 +255,13 @@ async function readNeighbourFacts(wanted: readonly Stack[], identity: Identity):
 
   const [stacks = [], role] = await Promise.all([
     allOf(
-      paginateDescribeStacks({ client: new CloudFormationClient(identity) }, {}),
+      paginateDescribeStacks({ client: openClient(CloudFormationClient, identity) }, {}),
       (page) => page.Stacks,
     ).catch(unlessDeniedOrGone),
     RoleName &&
-      new IAMClient(identity).send(new GetRoleCommand({ RoleName })).catch(unlessDeniedOrGone),
+      openClient(IAMClient, identity)
+        .send(new GetRoleCommand({ RoleName }))
+        .catch(unlessDeniedOrGone),
   ]);
   const neighbours = stacks.flatMap(({ StackName = "", Description, StackStatus = "" }) =>
     Description?.startsWith("Drover") && !NEVER_CREATED.includes(StackStatus)

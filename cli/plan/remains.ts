@@ -7,6 +7,7 @@ import { sealKeyDescription } from "../../core/contracts/config/cluster.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
 import { clusterSecrets, rootCredentials } from "../../core/contracts/stored/first-start.ts";
 import { PRODUCTS, type Snapshot } from "../../core/contracts/stored/snapshots.ts";
+import { openClient } from "../../views/sources/aws.ts";
 import type { Identity } from "../deploy/cdk-roles.ts";
 import { unlessGone } from "../destroy/aws.ts";
 import type { Facts } from "./change.ts";
@@ -59,7 +60,7 @@ async function findSealKeys(
   tagged: readonly string[],
   identity: Identity,
 ): Promise<SealKey[]> {
-  const client = new KMSClient(identity);
+  const client = openClient(KMSClient, identity);
   const keys: SealKey[] = [];
   for (const arn of new Set([...tagged, cluster?.sealKeyArn])) {
     // An alias can point only at a key of its own account and Region.
@@ -73,7 +74,7 @@ async function findSealKeys(
 }
 
 async function findSecrets({ name }: Config, identity: Identity): Promise<Remains["secrets"]> {
-  const client = new SecretsManagerClient(identity);
+  const client = openClient(SecretsManagerClient, identity);
   const reads = rootCredentials(clusterSecrets(name)).map(async ({ secret }) => {
     const found = await client
       .send(new DescribeSecretCommand({ SecretId: secret }))
@@ -84,7 +85,7 @@ async function findSecrets({ name }: Config, identity: Identity): Promise<Remain
 }
 
 async function findSnapshots(config: Config, identity: Identity): Promise<Snapshot[]> {
-  const store = new SnapshotStore(new S3Client(identity), config);
+  const store = new SnapshotStore(openClient(S3Client, identity), config);
   try {
     const newest = await Promise.all(PRODUCTS.map((product) => store.newest(product)));
     return newest.filter((each) => each !== undefined);
@@ -96,6 +97,6 @@ async function findSnapshots(config: Config, identity: Identity): Promise<Snapsh
 
 async function findProviders({ cluster }: Config, identity: Identity): Promise<string[]> {
   if (!cluster?.sealKeyArn || !cluster.logins) return [];
-  const found = await new IAMClient(identity).send(new ListOpenIDConnectProvidersCommand());
+  const found = await openClient(IAMClient, identity).send(new ListOpenIDConnectProvidersCommand());
   return found.OpenIDConnectProviderList?.flatMap(({ Arn }) => Arn ?? []) ?? [];
 }

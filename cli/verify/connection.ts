@@ -20,6 +20,7 @@ import { caParameter } from "../../core/contracts/stored/certificates.ts";
 import { clusterSecrets } from "../../core/contracts/stored/first-start.ts";
 import { oneLine } from "../../core/contracts/util/text.ts";
 import { explain, UserError } from "../../views/errors.ts";
+import { openClient } from "../../views/sources/aws.ts";
 import { findServer, NO_AWS_CLI, sessionArguments } from "../commands/connect.ts";
 import { readParameter } from "../commands/software.ts";
 import { checkAccount, withConfig } from "../deployment.ts";
@@ -108,7 +109,7 @@ export async function openThroughServer(
   const server = await findServer(name, region, run.tunnelServer);
   const ca = await readParameter(caParameter(name), region);
   if (!server || !ca) throw new UserError(`${name} has no server in service`);
-  const client = new SecretsManagerClient({ region });
+  const client = openClient(SecretsManagerClient, { region });
   const secrets = clusterSecrets(name);
   const Keys = z.object({ rootToken: z.string() });
   // Set first, so that a server that can't be reached is not tried twice in a row.

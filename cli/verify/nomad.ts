@@ -7,6 +7,7 @@ import type { JobRef } from "../../core/cluster/ports/workloads.ts";
 import { startedHealthy } from "../../core/cluster/replicas.ts";
 import { oneLine } from "../../core/contracts/util/text.ts";
 import { UserError } from "../../views/errors.ts";
+import { openClient } from "../../views/sources/aws.ts";
 import { findLiveNodes, readInstancesOf } from "../instances.ts";
 import { type Job, TASK } from "./jobs.ts";
 import type { Verification } from "./verification.ts";
@@ -70,7 +71,7 @@ export async function listNodes(run: Verification): Promise<string[]> {
 /** The instances of the configured groups, by the id of their live node. */
 export async function findInstances(run: Verification): Promise<Map<string, string>> {
   const names = run.config.groups.map(({ name }) => name);
-  const groups = (await listGroups(new AutoScalingClient({}), names)).map(readScalingGroup);
+  const groups = (await listGroups(openClient(AutoScalingClient), names)).map(readScalingGroup);
   const instances = await readInstancesOf(groups.flatMap(({ members }) => members));
   const nodes = await findLiveNodes(run.nomad, instances);
   return new Map([...nodes].map(([instance, node]) => [node.id, instance]));

@@ -8,9 +8,10 @@ import {
 } from "../../core/clients/aws/dead-letters.ts";
 import { type Config, functionsOf } from "../../core/contracts/config/index.ts";
 import type { FunctionName } from "../../core/contracts/functions.ts";
+import { openClient } from "./aws.ts";
 
 /** A client that always uses `AWS_ENDPOINT_URL`, not the host in a queue's URL. */
-export const openSqs = () => new SQSClient({ useQueueUrlAsEndpoint: false });
+export const openSqs = () => openClient(SQSClient, { useQueueUrlAsEndpoint: false });
 
 /** A function, and the ARN of the queue that triggers it. */
 export interface FunctionQueue {
@@ -25,7 +26,7 @@ export interface FunctionQueue {
 export async function findQueues(
   config: Config,
   functions: readonly FunctionName[] = functionsOf(config),
-  client = new LambdaClient({}),
+  client = openClient(LambdaClient),
 ): Promise<FunctionQueue[]> {
   const queues: FunctionQueue[] = [];
   // Sequential, since Lambda allows an account only 15 such calls a second.

@@ -20,6 +20,7 @@ import type { NodePlace } from "../../core/cluster/ports/cluster.ts";
 import { NomadNodeId } from "../../core/contracts/ids.ts";
 import type { NodeItem } from "../../core/contracts/stored/node-item.ts";
 import { type Answer, answered, ask } from "./answer.ts";
+import { openClient } from "./aws.ts";
 
 /** The answers of all sources. */
 export interface Sources {
@@ -69,7 +70,7 @@ const PAGE_SIZE = 50;
 
 /** The instances of every group, including warm pools, which the description of a group leaves out. */
 export async function readInstances(): Promise<GroupInstance[]> {
-  const client = new AutoScalingClient({});
+  const client = openClient(AutoScalingClient);
   const pages = paginateDescribeAutoScalingInstances({ client, pageSize: PAGE_SIZE }, {});
   const instances = (await Array.fromAsync(pages)).flatMap(
     (page) => page.AutoScalingInstances ?? [],
@@ -144,7 +145,7 @@ export async function readNomad(
 async function readHosts(hosts: readonly string[]): Promise<HostIndex> {
   const addresses = [...new Set(hosts.filter((host) => isIPv4(host) && !host.startsWith("127.")))];
   const list = () =>
-    listInstances(new EC2Client({}), "private-ip-address", addresses, [], readInstance);
+    listInstances(openClient(EC2Client), "private-ip-address", addresses, [], readInstance);
   const found = addresses.length > 0 ? answered(await ask(list)) : [];
   return indexHosts(found?.filter(({ group }) => group) ?? []);
 }

@@ -6,10 +6,13 @@ import type { Config } from "../../core/contracts/config/index.ts";
 import { PROMETHEUS_PORT } from "../../core/contracts/config/ingress-and-metrics.ts";
 import { UserError } from "../errors.ts";
 import { type Answer, ask } from "./answer.ts";
+import { openClient } from "./aws.ts";
+import { readProxy } from "./proxy.ts";
 
 interface Server {
   readonly address: string;
   readonly sign?: Signer;
+  readonly proxyEnv?: ReturnType<typeof readProxy>;
 }
 
 /** Asks the Prometheus at `PROMETHEUS_ADDR`, or else the deployment's managed workspace. */
@@ -23,7 +26,7 @@ export async function askPrometheus<Value>(
   return ask(async () => {
     const server = managed && !address ? await findWorkspace(managed) : parseAddress(address);
     const options = { address: server.address, requestTimeoutSeconds: 20, maxSockets: 5 };
-    const transport = createNodeTransport(options);
+    const transport = createNodeTransport({ ...options, proxyEnv: server.proxyEnv });
     return read(createRangeQuery(transport, server.sign)).finally(() => transport.close());
   });
 }
@@ -47,7 +50,7 @@ async function findWorkspace({ name, region }: Config): Promise<Server> {
   const { AmpClient, DescribeWorkspaceCommand, paginateListWorkspaces } = await import(
     "@aws-sdk/client-amp"
   );
-  const client = new AmpClient({ region });
+  const client = openClient(AmpClient, { region });
   const pages = await Array.fromAsync(paginateListWorkspaces({ client }, { alias: name }));
   const [{ workspaceId } = { workspaceId: undefined }] = pages
     .flatMap(({ workspaces = [] }) => workspaces)
@@ -66,5 +69,5 @@ async function findWorkspace({ name, region }: Config): Promise<Server> {
     return (await signQuery({ service: "aps", region, ...where, body, credentials, clock }))
       .headers;
   };
-  return { address, sign };
+  return { address, sign, proxyEnv: readProxy() };
 }

@@ -11,6 +11,7 @@ import type { Config } from "../../core/contracts/config/index.ts";
 import { logBucketName, logGroupName } from "../../core/contracts/config/platform-parts.ts";
 import { awslogsPrefix, originOf, vectorPrefix } from "../../core/contracts/log-streams.ts";
 import { UserError } from "../errors.ts";
+import { openClient } from "./aws.ts";
 
 /**
  * A line as `jobs/vector/describe.vrl` stores it. Docker stores only the message, and has the other fields in the stream's name.
@@ -121,7 +122,7 @@ async function* mergeByTime(
 }
 
 function inCloudWatch(config: Config, logStreamNamePrefix: string): Store {
-  const client = new CloudWatchLogsClient({ region: config.region });
+  const client = openClient(CloudWatchLogsClient, { region: config.region });
   const where = { logGroupName: logGroupName(config), logStreamNamePrefix };
   async function* search(request: FilterLogEventsRequest, isNew = (_id: string) => true) {
     const pages = paginateFilterLogEvents({ client }, { ...where, ...request });
@@ -154,7 +155,7 @@ const HOUR_CHARACTERS = "2027-01-01T00".length;
 
 /** The objects of all nodes are in one folder for each hour. Their names begin with the time of their upload. */
 function inS3(config: Config, Prefix: string): Store {
-  const client = new S3Client({ region: config.region });
+  const client = openClient(S3Client, { region: config.region });
   const Bucket = logBucketName(config);
   const list = async (since: Date): Promise<string[]> => {
     const StartAfter = Prefix + since.toISOString().slice(0, HOUR_CHARACTERS);

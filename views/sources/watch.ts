@@ -24,6 +24,7 @@ import { readServerHealth } from "../servers.ts";
 import { openServices } from "../services.ts";
 import { readCapacity } from "../unplaced.ts";
 import { answered, ask } from "./answer.ts";
+import { openClient } from "./aws.ts";
 import {
   type FunctionQueue,
   findQueues,
@@ -67,9 +68,9 @@ export type Cluster = ReturnType<typeof watchCluster>;
 export function watchCluster(deployment: Deployment) {
   const { config, table, variables } = deployment;
   const [autoScaling, ec2, cloudWatch, sqs] = [
-    new AutoScalingClient({}),
-    new EC2Client({}),
-    new CloudWatchClient({}),
+    openClient(AutoScalingClient),
+    openClient(EC2Client),
+    openClient(CloudWatchClient),
     openSqs(),
   ];
   /** The latest version of each node's record that any source has read. */

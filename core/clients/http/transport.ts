@@ -1,6 +1,6 @@
 import { createReadStream } from "node:fs";
 import { writeFile } from "node:fs/promises";
-import { Agent as HttpAgent } from "node:http";
+import { Agent as HttpAgent, type ProxyEnv } from "node:http";
 import { Agent as HttpsAgent } from "node:https";
 import { pipeline, type Readable } from "node:stream";
 import { createGunzip } from "node:zlib";
@@ -69,6 +69,8 @@ interface NodeTransportOptions {
   /** For example `https://nomad.example.internal:4646`. A path in the address is prefixed to each request's path. */
   readonly address: string;
   readonly tls?: TlsOptions;
+  /** @default a direct connection */
+  readonly proxyEnv?: ProxyEnv | undefined;
   /** The timeout of a whole exchange, including reading the body. */
   readonly requestTimeoutSeconds: number;
   /** The maximum of concurrent connections. Further requests wait for a free connection, within their timeout. */
@@ -153,8 +155,8 @@ async function readText(body: Readable, maxResponseBytes = 32_000_000): Promise<
 }
 
 function createHandler(options: NodeTransportOptions): NodeHttpHandler {
-  const { tls, maxSockets } = options;
-  const agent = { keepAlive: true, maxSockets, timeout: IDLE_MILLISECONDS };
+  const { tls, maxSockets, proxyEnv } = options;
+  const agent = { keepAlive: true, maxSockets, proxyEnv, timeout: IDLE_MILLISECONDS };
   const milliseconds = options.requestTimeoutSeconds * 1_000;
   return new NodeHttpHandler({
     httpAgent: new HttpAgent(agent),

@@ -18,6 +18,7 @@ import { createInterface } from "node:readline";
 import { pathToFileURL } from "node:url";
 import { afterAll, describe, expect, it } from "vitest";
 import { FUNCTION_NAMES } from "../../../core/contracts/functions.ts";
+import { startProxy } from "../../helpers/proxy.ts";
 import { ACCOUNT, harmless, REGION, REPOSITORY } from "../machinery/processes.ts";
 import { itDeploysAsPlanned } from "./deployments.ts";
 import { itKeepsVolumes } from "./kept-volume.ts";
@@ -106,6 +107,19 @@ it.concurrent.for([
     /^ok .* of \d\d+ simulated requests failed/,
   );
 });
+
+it.for([WAYS[0][0], WAYS[3][0]])(
+  "%s shows the status through a proxy",
+  async (name, { onTestFinished }) => {
+    const { folder, bin } = installs.get(name);
+    const { env, stop } = await startLocal(bin, SHELL);
+    onTestFinished(stop);
+    const proxy = await startProxy(env.AWS_ENDPOINT_URL);
+    onTestFinished(proxy.stop);
+    const behind = { ...env, ...proxy.variables, DROVER_CONFIG_FILE: undefined };
+    expect(await run(folder, behind, bin, "status")).toMatch(/^Services .*task groups/m);
+  },
+);
 
 // The SDK loads its providers of credentials lazily, so they are chunks of their own.
 it("takes credentials from a profile", async ({ onTestFinished }) => {
