@@ -1,93 +1,80 @@
-import Table from "cli-table3";
 import { plain } from "../core/contracts/util/text.ts";
 import { type Columns, tabulate } from "../views/format.ts";
+import { hang, outputWidth, widthOf, wrap } from "./wrap.ts";
 
-/** The table's width, unless the terminal is wider. */
-const COLUMNS = 120;
 /** Sentences in a narrower column are hard to read. */
 const MIN_TEXT_WIDTH = 36;
-/** The characters between two cells: a border and two spaces. */
-const GAP = 3;
+/** A short cell is wrapped into about this many lines at most. */
+const CELL_LINES = 3;
+const GAP = "  ";
 
 type Row = readonly string[];
 
 /**
- * A table that is at most 120 characters wide, or as wide as the terminal. Text is wrapped, never cut off. If too little
- * width is left for the last column, its text goes on a line below each row.
- * @param options.isCompact leaves out the rules between rows.
+ * A table that fits the output's width. Text is wrapped, never cut off. The columns that don't fit go below each row, behind their titles.
+ * The last cell of a short row spans the columns that the row lacks.
  */
-export function formatTable(head: Row, given: readonly Row[], { isCompact = false } = {}): string {
-  const rows = given.map((row) => row.map((text) => plain(text).replaceAll("\t", " ")));
-  const width = Math.max(COLUMNS, process.stdout.columns ?? 0) - 1;
-  const longest = (separator: RegExp): number[] =>
-    head.map((title, column) =>
-      rows
-        .flatMap((row) => (row[column] ?? "").split(separator))
-        .reduce((max, { length }) => Math.min(width, Math.max(max, length)), title.length),
-    );
-  const [lineWidths, wordWidths] = [longest(/\n/), longest(/\s/)];
-  const last = head.length - 1;
-  const minLastWidth = Math.min(lineWidths[last] ?? 0, MIN_TEXT_WIDTH);
-  const inline = shrink(lineWidths, wordWidths.with(last, minLastWidth), width);
-  const isLastColumnBelow = inline.some(
-    (each, column) => each < (column < last ? (wordWidths[column] ?? 0) : minLastWidth),
+export function formatTable(head: Row, given: readonly Row[]): string {
+  // A line break in the first cell could forge a row.
+  const rows = given.map((row) =>
+    row.map((text, column) => plain(text).replace(column === 0 ? /\s/g : /\t/g, " ")),
   );
-  const widths = isLastColumnBelow ? shrink(lineWidths.slice(0, last), wordWidths, width) : inline;
+  const widths = fitColumns(head, rows);
+  const linesOf = (row: Row): string[] => {
+    const cells = widths.slice(0, row.length).map((width, column) => {
+      const left = outputWidth() - totalWidth([...widths.slice(0, column), 0]);
+      return wrap(row[column] ?? "", column === row.length - 1 ? left : width);
+    });
+    const length = Math.max(...cells.map((lines) => lines.length));
+    return Array.from({ length }, (_, line) =>
+      cells
+        .map((lines, column) => pad(lines[line], widths[column]))
+        .join(GAP)
+        .trimEnd(),
+    );
+  };
+  const below = (row: Row): string[] =>
+    row.flatMap((text, column) =>
+      column < widths.length || /^-?$/.test(text) ? [] : hang(`${GAP}${head[column]}: `, text),
+    );
+  const titles = linesOf(head.map((title) => title.toUpperCase()));
+  return [...titles, ...rows.flatMap((row) => [...linesOf(row), ...below(row)])].join("\n");
+}
 
-  const cells = (row: Row): string[] => widths.map((each, column) => wrap(row[column] ?? "", each));
-  const table = new Table({
-    head: cells(head),
-    style: { head: [], border: [], compact: isCompact },
+/** The widths of as many columns as fit. */
+function fitColumns(head: Row, rows: readonly Row[]): number[] {
+  const available = outputWidth();
+  const columns = head.map((title, column) => {
+    const cells = rows.filter(({ length }) => length === head.length || column < length - 1);
+    const longest = (separator: RegExp): number =>
+      cells
+        .flatMap((row) => (row[column] ?? "").split(separator))
+        .reduce((max, text) => Math.min(available, Math.max(max, widthOf(text))), title.length);
+    const width = longest(/\n/);
+    const isOuter = column === 0 || column === head.length - 1;
+    const readable = Math.min(MIN_TEXT_WIDTH, isOuter ? width : Math.ceil(width / CELL_LINES));
+    return { width, min: Math.max(longest(/\s/), readable) };
   });
-  for (const row of rows) {
-    table.push(cells(row));
-    if (!isLastColumnBelow || /^-?$/.test(row[last] ?? "")) continue;
-    table.push([
-      { colSpan: last, content: wrap(`${head[last]}: ${row[last]}`, totalWidth(widths) - GAP) },
-    ]);
+  while (totalWidth(columns.map(({ min }) => min)) > available) columns.pop();
+  for (
+    let excess = totalWidth(columns.map(({ width }) => width)) - available;
+    excess > 0;
+    excess--
+  ) {
+    const widest = columns
+      .filter(({ width, min }) => width > min)
+      .reduce((a, b) => (b.width >= a.width ? b : a));
+    widest.width--;
   }
-  // No rule between a row and the text below it.
-  return table.toString().replace(/^├.*┴.*\n/gm, "");
+  return columns.map(({ width }) => width);
 }
 
-/**
- * A table without borders, for many short rows. Only a row's last cell is wrapped, and it spans the columns that the row lacks.
- */
-export function formatColumns(given: readonly Row[]): string {
-  const rows = given.map((row) => row.map((text) => plain(text).replaceAll(/\s+/g, " ")));
-  const width = Math.max(COLUMNS, process.stdout.columns ?? 0);
-  const widthOf = (column: number): number =>
-    Math.max(...rows.map((row) => row.slice(0, -1)[column]?.length ?? 0)) + 2;
-  const lines = rows.map((row) => {
-    const start = row
-      .slice(0, -1)
-      .map((text, column) => text.padEnd(widthOf(column)))
-      .join("");
-    const text = wrap(row.at(-1) ?? "", Math.max(MIN_TEXT_WIDTH, width - start.length));
-    return start + text.replaceAll("\n", `\n${" ".repeat(start.length)}`);
-  });
-  return lines.join("\n");
+function totalWidth(widths: readonly number[]): number {
+  return widths.reduce((all, each) => all + each + GAP.length, -GAP.length);
 }
 
-const totalWidth = (widths: readonly number[]): number =>
-  widths.reduce((all, each) => all + each + GAP, 0);
-
-/** Narrows the widest column until the table fits. A column goes below its minimum only after all others have reached theirs. */
-function shrink(natural: readonly number[], minimums: readonly number[], width: number): number[] {
-  const widths = [...natural];
-  while (totalWidth(widths) > width) {
-    const spare = widths.map((each, column) => (each > (minimums[column] ?? 0) ? each : 0));
-    const among = spare.some(Boolean) ? spare : widths;
-    const widest = Math.max(...among);
-    widths[among.indexOf(widest)] = widest - 1;
-  }
-  return widths;
-}
-
-/** Breaks lines at blanks, and inside words that are longer than a line. */
-export function wrap(text: string, width: number): string {
-  const line = new RegExp(`\\S.{0,${Math.max(0, width - 1)}}(?=\\s|$)|\\S{${width}}`, "gu");
-  return (text.match(line) ?? []).map((each) => each.trimEnd()).join("\n");
+function pad(text = "", width = 0): string {
+  return text + " ".repeat(Math.max(0, width - widthOf(text)));
 }
 
 /** A table with these fields of each row. */

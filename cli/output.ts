@@ -3,6 +3,7 @@ import { CommanderError, InvalidArgumentError } from "commander";
 import { plain } from "../core/contracts/util/text.ts";
 import { formatTime } from "../core/contracts/util/time.ts";
 import { explain } from "../views/errors.ts";
+import { messageWidth, wrapMessage } from "./wrap.ts";
 
 /**
  * Prints a text without control characters, since it can contain untrusted names and messages. All output goes through this file.
@@ -43,7 +44,7 @@ export async function captureOutput(command: () => Promise<unknown>): Promise<st
 /** As `print`, to standard error. */
 export function printError(text: string): void {
   showStatusLine();
-  console.error(plain(text));
+  console.error(wrapMessage(plain(text), messageWidth(process.stderr)));
 }
 
 /** Says what a slow command is doing, if standard error is a terminal. */

@@ -1,6 +1,6 @@
 import { plain } from "../core/contracts/util/text.ts";
-import { wrap } from "./format-table.ts";
 import { printLabelled } from "./output.ts";
+import { outputWidth, PIPE_COLUMNS, wrap } from "./wrap.ts";
 
 /** A text with a command to paste. The command has a line of its own, and is never wrapped or cut. */
 export interface Advice {
@@ -23,12 +23,9 @@ export interface Block {
 
 const COLOURS = { warn: "yellow", bad: "red" } as const;
 const LINES = 30;
-const COLUMNS = 120;
 const TITLE_COLUMNS = 13;
-/** A longer item is truncated even if the screen has space. */
+/** A longer item without a command is truncated even if the screen has space. */
 const MAX_ITEM_LINES = 6;
-/** The lines reserved for each item with a command. A few problems with cause and command help more than many truncated ones. */
-const ADVICE_LINES = 4;
 
 export function printScreen(blocks: readonly Block[]): void {
   const styles = blocks.map(({ title, tone }) => [title, tone ? ["bold", COLOURS[tone]] : "bold"]);
@@ -36,17 +33,21 @@ export function printScreen(blocks: readonly Block[]): void {
 }
 
 /**
- * Fits the blocks into 30 lines of 120 columns. The longest block shrinks first: its items are truncated, then omitted.
- * Omitted items are counted.
+ * Fits the blocks into 30 lines, or into as many characters in a terminal that is narrower than a pipe. The longest block shrinks first: its
+ * items are truncated, then omitted and counted. Advice is shown whole or not at all.
  */
 export function formatScreen(blocks: readonly Block[]): string {
+  const height = Math.floor(LINES * Math.max(1, PIPE_COLUMNS / outputWidth()));
   const shown = blocks
     .filter(({ items }) => items.length > 0)
-    .map((block) => ({ block, lines: linesOf(block, LINES) }));
-  while (shown.reduce((sum, { lines }) => sum + lines.length, 0) > LINES) {
-    const longest = shown.reduce((a, b) => (b.lines.length > a.lines.length ? b : a));
-    if (longest.lines.length <= 2) break;
-    longest.lines = linesOf(longest.block, longest.lines.length - 1);
+    .map((block) => {
+      const lines = linesOf(block, height);
+      return { block, lines, limit: lines.length };
+    });
+  while (shown.reduce((sum, { lines }) => sum + lines.length, 0) > height) {
+    const longest = shown.reduce((a, b) => (b.limit > a.limit ? b : a));
+    if (longest.limit <= 2) break;
+    longest.lines = linesOf(longest.block, --longest.limit);
   }
   return shown
     .flatMap(({ block, lines }) =>
@@ -59,35 +60,52 @@ export function formatScreen(blocks: readonly Block[]): string {
 
 function linesOf({ items, command }: Block, limit: number): string[] {
   const space = limit - 1;
-  // If not all items fit, show fewer items with two lines each.
-  const fitting = items.length <= space ? items.length : Math.ceil(space / 2);
-  const hasCommands = items.some((item) => typeof item !== "string");
-  const count = hasCommands ? Math.min(items.length, Math.ceil(space / ADVICE_LINES)) : fitting;
-  const texts = items.slice(0, count);
-  const each = Math.min(MAX_ITEM_LINES, Math.floor(space / count));
-  const lines = texts.flatMap((text) => cut(text, Math.max(1, each)));
-  // Fill the space that short items have left with more items.
-  for (const text of items.slice(count, space)) {
-    const next = cut(text, hasCommands ? ADVICE_LINES : 2);
-    if (lines.length + next.length > space) break;
-    lines.push(...next);
-    texts.push(text);
-  }
-  const more = items.length > texts.length && `${items.length - texts.length} more`;
+  const shown = items.every((item) => typeof item === "string")
+    ? fitTexts(items, space)
+    : fitAdvice(items, space);
+  const more = items.length > shown.length && `${items.length - shown.length} more`;
   const last = [more, command].filter(Boolean).join(": ");
-  return last ? [...lines, `→ ${last}`] : lines;
+  return [...shown.flat(), ...(last ? [`→ ${last}`] : [])];
 }
 
-/** Truncates an item to `count` lines. Continuation lines are indented, so that they don't look like another item. */
-function cut(item: string | Advice, count: number): string[] {
-  if (typeof item !== "string") {
-    const { text, command, afterwards } = item;
-    if (!command || count < 2) return cut(text, count);
-    const lines = [...cut(text, count - 1), `  ${command}`];
-    return afterwards && lines.length < count ? [...lines, `  Afterwards: ${afterwards}`] : lines;
-  }
-  const width = COLUMNS - TITLE_COLUMNS - 4;
-  const all = wrap(plain(item).replace(/\s+/g, " "), width).split("\n");
+/** The lines of each text that fits. */
+function fitTexts(texts: readonly string[], space: number): string[][] {
+  // If not all texts fit, show fewer with two lines each.
+  const count = texts.length <= space ? texts.length : Math.ceil(space / 2);
+  const each = Math.min(MAX_ITEM_LINES, Math.floor(space / count));
+  return firstWithin(
+    texts.slice(0, space).map((text, index) => cut(text, index < count ? each : 2)),
+    space,
+  );
+}
+
+/** The lines of each item that fits. The follow-up commands are left out before any item is. */
+function fitAdvice(items: Block["items"], space: number): string[][] {
+  const format = (hasFollowUps: boolean): string[][] =>
+    items.slice(0, space).map((item) => {
+      if (typeof item === "string") return cut(item, MAX_ITEM_LINES);
+      const { text, command, afterwards } = item;
+      if (!command) return cut(text);
+      return [
+        ...cut(text),
+        `  ${command}`,
+        ...(hasFollowUps && afterwards ? [`  Afterwards: ${afterwards}`] : []),
+      ];
+    });
+  const whole = format(true);
+  return firstWithin(whole.flat().length <= space ? whole : format(false), space);
+}
+
+/** The first item, and those after it that fit. */
+function firstWithin(items: readonly string[][], space: number): string[][] {
+  return items.filter(
+    (_, index) => index === 0 || items.slice(0, index + 1).flat().length <= space,
+  );
+}
+
+/** Truncates a text to `count` lines. Continuation lines are indented, so that they don't look like another item. */
+function cut(text: string, count = Number.POSITIVE_INFINITY): string[] {
+  const all = wrap(plain(text).replace(/\s+/g, " "), outputWidth() - TITLE_COLUMNS - 4);
   return all.slice(0, count).map((line, index) => {
     const isCut = index === count - 1 && all.length > count;
     return `${index > 0 ? "  " : ""}${line}${isCut ? " …" : ""}`;

@@ -1,4 +1,5 @@
 import { print, printError } from "./output.ts";
+import { hang, messageWidth } from "./wrap.ts";
 
 /** One step of a command that changes an account. A step checks what exists, so it can be repeated. */
 export interface Step {
@@ -9,7 +10,8 @@ export interface Step {
 }
 
 export function printSteps(steps: readonly Step[]): void {
-  for (const [index, { title }] of steps.entries()) print(`  ${index + 1}. ${title}`);
+  for (const [index, { title }] of steps.entries())
+    print(hang(`  ${index + 1}. `, title, messageWidth()));
 }
 
 /** Runs the steps in their order. @throws the error of the first that fails. */

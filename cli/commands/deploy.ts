@@ -30,6 +30,7 @@ import { type Deployed, makePlan, type Plan } from "../plan/plan.ts";
 import { checkNotRefused, confirmLosses, printPlan } from "../plan/report.ts";
 import { printSteps, runSteps } from "../steps.ts";
 import { withToolkit } from "../toolkit.ts";
+import { wrapMessage } from "../wrap.ts";
 
 interface Options {
   readonly config?: string;
@@ -119,7 +120,7 @@ async function planAndDeploy(
     );
   const plan = makePlan(deployed, { config, stacks });
   const wanted = await neededStacks(stacks, isOffline);
-  print(`\n${summarize(wanted, config)}\n`);
+  print(`\n${wrapMessage(summarize(wanted, config))}\n`);
   if (!plan.isNew || plan.changes.length > 0) {
     printPlan(plan);
     print("");

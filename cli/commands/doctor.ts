@@ -18,6 +18,7 @@ import { checkAgents, checkGroup, checkNetwork, checkSecrets } from "../doctor/s
 import { checkMinimumNomad } from "../doctor/versions.ts";
 import { withExistingGroups } from "../groups.ts";
 import { print } from "../output.ts";
+import { wrapMessage } from "../wrap.ts";
 
 interface Options {
   readonly config?: string;
@@ -99,7 +100,7 @@ async function doctor(options: Options): Promise<void> {
     : [];
   // The cluster's current problems come last, where the reader sees them without scrolling.
   const all = [...findings, ...(await Promise.all([...subjects.map(runCheck), problems])).flat()];
-  if (!options.json && !cluster && !options.client) print(`${CLIENTS_UNCHECKED}\n`);
+  if (!options.json && !cluster && !options.client) print(`${wrapMessage(CLIENTS_UNCHECKED)}\n`);
   if (!options.json) worstLast(all).forEach(printFinding);
   conclude(all, options.json);
 }

@@ -26,6 +26,7 @@ import {
 import { formatTable } from "../format-table.ts";
 import { groupsNamed, namesOf } from "../groups.ts";
 import { print, printError } from "../output.ts";
+import { wrapMessage } from "../wrap.ts";
 
 interface Options extends DeploymentOptions {
   readonly json?: boolean;
@@ -102,15 +103,18 @@ function printComparison(comparison: Comparison, sources: Sources, volumesOf: Vo
   if (nodes.length > 0) print(nodesTable(nodes, sources));
   for (const each of nodes)
     for (const { name, usage } of volumesOf(each))
-      print(`${each.node}, ${describeVolume(name, usage)}`);
+      print(wrapMessage(`${each.node}, ${describeVolume(name, usage)}`));
   const disagreeing = nodes.filter(({ disagreements }) => disagreements.length > 0).length;
   print(`${compared} ${compared === 1 ? "node" : "nodes"}, ${disagreeing} with disagreements`);
   for (const [title, result] of sourcesWithTitles(sources)) {
-    if (result.kind === "not-asked") print(`${title}: not asked, because ${result.because}`);
+    if (result.kind === "not-asked")
+      print(wrapMessage(`${title}: not asked, because ${result.because}`));
   }
   if (leftOut.length > 0) {
     print(
-      `groups not shown, since only Auto Scaling knows them: ${leftOut.join(", ")} (use --group)`,
+      wrapMessage(
+        `groups not shown, since only Auto Scaling knows them: ${leftOut.join(", ")} (use --group)`,
+      ),
     );
   }
 }

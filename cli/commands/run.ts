@@ -15,10 +15,10 @@ import {
   findDeployment,
   tableOption,
 } from "../deployment.ts";
-import { wrap } from "../format-table.ts";
 import { findGroup } from "../groups.ts";
 import { print, printError } from "../output.ts";
 import { commandOf, exampleOf, fieldsOf, flagOf, newRunId, requestRun } from "../runbooks.ts";
+import { hang } from "../wrap.ts";
 import { checkAccepted, followRun, journalOption } from "./runs.ts";
 
 /** `drover run`: starts a runbook. Each runbook has a subcommand, generated from its entry in `RUNBOOKS`. */
@@ -75,10 +75,7 @@ function runbookCommand(name: RunbookName, runbook: Runbook): Command {
     .addOption(tableOption())
     .addOption(busOption())
     .option("--json", "print JSON, one object on each line")
-    .addHelpText(
-      "after",
-      `\n${wrap(does, 118)}\n\nExample:\n  ${exampleOf(name, runbook, example)}`,
-    )
+    .addHelpText("after", `\n${hang("", does)}\n\nExample:\n  ${exampleOf(name, runbook, example)}`)
     .action(async (...given: readonly unknown[]) => {
       // Commander gives the argument, if there is one, the options, and the command.
       const [value, options] = argument ? given : [undefined, ...given];

@@ -6,7 +6,7 @@ import { GroupName, RunId } from "../../core/contracts/ids.ts";
 import { type Mode, modeKeyOf, modeOf } from "../../core/contracts/stored/mode.ts";
 import { type RunItem, withPairing } from "../../core/contracts/stored/run-item.ts";
 import { runProgress } from "../../core/contracts/stored/run-progress.ts";
-import { quoted } from "../../core/contracts/util/text.ts";
+import { plain, quoted } from "../../core/contracts/util/text.ts";
 import { formatTime } from "../../core/contracts/util/time.ts";
 import { ifUnreadable } from "../../core/engine/stored.ts";
 import { type DryRunPlan, outcomeOf } from "../../views/dry-run-plan.ts";
@@ -28,10 +28,11 @@ import {
   findDeployment,
   tableOption,
 } from "../deployment.ts";
-import { formatColumns, formatRows } from "../format-table.ts";
+import { formatRows, formatTable } from "../format-table.ts";
 import { describeMode, readModes } from "../modes.ts";
 import { print, printError, showStatusLine } from "../output.ts";
 import { startWatchdog } from "../watchdog.ts";
+import { hang, wrapMessage } from "../wrap.ts";
 import { follow } from "./history.ts";
 
 interface Options extends DeploymentOptions {
@@ -96,21 +97,20 @@ function progressBar(run: RunItem): string | undefined {
 
 /** Formats a dry run's plan: the verdict, a table of what would move, and how to remove each blocker. */
 export function formatPlan({ verdict, head, rows, repairs }: DryRunPlan): string {
-  const table = rows.length > 0 && formatMoves({ head, rows });
-  const unblock =
-    repairs.length > 0 && `To unblock:\n${formatColumns(repairs.map((each) => ["", ...each]))}`;
-  return [`dry run: ${verdict.replaceAll("; ", "\n")}`, table, unblock]
+  const table = rows.length > 0 && formatTable(head, rows);
+  const indent = Math.max(...repairs.map(([blocker = ""]) => blocker.length));
+  const lines = repairs.map(([blocker = "", text = ""]) =>
+    hang(`  ${blocker.padEnd(indent)}  `, plain(text).replace(/\s+/g, " ")),
+  );
+  const unblock = repairs.length > 0 && `To unblock:\n${lines.join("\n")}`;
+  return [wrapMessage(`dry run: ${verdict.replaceAll("; ", "\n")}`), table, unblock]
     .filter(Boolean)
     .join("\n\n");
 }
 
-function formatMoves({ head, rows }: Pick<DryRunPlan, "head" | "rows">): string {
-  return formatColumns([head.map((each) => each.toUpperCase()), ...rows]);
-}
-
 function printOutcome(run: RunItem): void {
   const outcome = outcomeOf(run);
-  if (outcome) print(`\n${formatMoves(outcome)}\n`);
+  if (outcome) print(`\n${formatTable(outcome.head, outcome.rows)}\n`);
 }
 
 async function showRun(

@@ -40,8 +40,9 @@ import {
   findDeployment,
   tableOption,
 } from "../deployment.ts";
-import { formatTable, wrap } from "../format-table.ts";
+import { formatTable } from "../format-table.ts";
 import { print, printError } from "../output.ts";
+import { hang, wrapMessage } from "../wrap.ts";
 
 interface Options extends DeploymentOptions {
   readonly namespace?: string;
@@ -100,7 +101,7 @@ async function services(name: string | undefined, options: Options): Promise<voi
   if (options.json) return print(JSON.stringify(jsonOf(all, rows, extras), null, 2));
   if (rows.length > 0) printRows(rows);
   if (job && extras) printJob(job, extras);
-  else print(summaryOf(inScope));
+  else print(wrapMessage(summaryOf(inScope)));
 }
 
 /**
@@ -201,27 +202,25 @@ function printRows(rows: readonly ServiceRow[]): void {
     row.drain ?? "-",
     [...new Set(row.problems.map(({ code }) => code))].join(", ") || "-",
   ]);
-  print(formatTable(head, cells, { isCompact: true }));
+  print(formatTable(head, cells));
   if (rows.some(({ drain }) => drain === "restart"))
     print(
-      "restart: the replacement starts with an empty allocation folder, unless its disk migrates.",
+      wrapMessage(
+        "restart: the replacement starts with an empty allocation folder, unless its disk migrates.",
+      ),
     );
   for (const row of rows.filter(({ problems }) => problems.length > 0)) {
-    print(wrap(plain(`${jobName(row)}, group ${row.group}:`).replace(/\s/g, " "), 120));
+    print(hang("", plain(`${jobName(row)}, group ${row.group}:`).replace(/\s/g, " ")));
     for (const { text } of row.problems) {
-      const lines = text
-        .split(/ (?=\((?:to allow|move) it)|(?<=node:) /)
-        .map((part) => wrap(part, 116));
-      print(`  - ${lines.join("\n").replaceAll("\n", "\n    ")}`);
+      const lines = text.split(/ (?=\((?:to allow|move) it)|(?<=node:) /);
+      print(hang("  - ", lines.join("\n")));
     }
   }
 }
 
 function printJob(job: JobRef, { details, actions, metrics }: JobExtras): void {
   const section = (title: string, head: string[], rows: string[][]): void =>
-    print(
-      `\n${title}${rows.length > 0 ? `\n${formatTable(head, rows, { isCompact: true })}` : ": none"}`,
-    );
+    print(`\n${title}${rows.length > 0 ? `\n${formatTable(head, rows)}` : ": none"}`);
   if (details) {
     const { allocations, all, events } = details;
     section(
@@ -259,7 +258,7 @@ function printJob(job: JobRef, { details, actions, metrics }: JobExtras): void {
     ]);
     section(`The last ${metrics.range}`, ["metric", "oldest to latest", "latest", "highest"], rows);
     for (const { at, text } of listMarks(metrics)) print(`${formatTime(at)}  ${text}`);
-    for (const note of metrics.notes) print(wrap(note, 120));
+    for (const note of metrics.notes) print(hang("", note));
   }
   if (actions) {
     const rows = actions.map(({ at, node, text }) => [formatTime(at), node, text]);

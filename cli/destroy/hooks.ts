@@ -14,6 +14,7 @@ import { expandEntries, selects } from "../../core/contracts/config/group-names.
 import type { Group } from "../../core/contracts/config/groups.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
 import { HOOKS } from "../../core/contracts/names.ts";
+import { quoted } from "../../core/contracts/util/text.ts";
 import { openClient } from "../../views/sources/aws.ts";
 import { connectTable, tableOfStack } from "../deployment.ts";
 import type { Step } from "../steps.ts";
@@ -108,7 +109,7 @@ function adviceFor(hook: LifecycleHook): string {
     isLaunchHook(hook) && hook.DefaultResult !== "CONTINUE"
       ? "every new instance is abandoned"
       : "instances wait for its timeout";
-  const named = `--auto-scaling-group-name ${hook.AutoScalingGroupName} --lifecycle-hook-name ${hook.LifecycleHookName}`;
+  const named = `--auto-scaling-group-name ${quoted(hook.AutoScalingGroupName ?? "")} --lifecycle-hook-name ${quoted(hook.LifecycleHookName ?? "")}`;
   return `If nothing else completes it, ${effect}. To delete it:\n  aws autoscaling delete-lifecycle-hook ${named}`;
 }
 

@@ -100,7 +100,7 @@ export async function findTable(
 function checkMode(mode: Mode, file: string | undefined, group?: GroupName): Result[] {
   const what = group ? `the mode of group ${group}` : "the mode";
   if (mode !== "observe") return mode === "act" ? [ok(`${what} is act`)] : [];
-  const command = `drover mode act${group ? ` --group ${group}` : ""}`;
+  const command = `drover mode act${group ? ` --group ${quoted(group)}` : ""}`;
   const advice = file ? `set mode to act in ${file}, and deploy again` : command;
   const text = `${what} is observe: Drover writes what it would do into the history, and changes nothing`;
   return [ok(text, `to let it act: ${advice}`)];

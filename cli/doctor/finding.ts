@@ -1,5 +1,6 @@
 import { explain } from "../../views/errors.ts";
 import { print, printLabelled } from "../output.ts";
+import { hang, messageWidth, wrapMessage } from "../wrap.ts";
 
 /** The state of what could not be checked. It is never taken for "ok". */
 export const unknown = "could not check";
@@ -58,8 +59,12 @@ export function worstLast(findings: readonly Finding[]): Finding[] {
 /** Prints a finding, and its fix below it. */
 export function printFinding(finding: Finding): void {
   const { about, text, fix, advice } = finding;
-  printLabelled(`${labelOf(finding).padEnd(unknown.length)}  ${about}: ${text}`, STYLES);
-  for (const line of [fix, advice]) if (line) print(`${" ".repeat(unknown.length)}    ${line}`);
+  printLabelled(
+    hang(`${labelOf(finding).padEnd(unknown.length)}  `, `${about}: ${text}`, messageWidth()),
+    STYLES,
+  );
+  for (const line of [fix, advice])
+    if (line) print(wrapMessage(`${" ".repeat(unknown.length)}    ${line}`));
 }
 
 /** Prints the totals, or all findings as JSON. The exit code is 1 if any finding is wrong, else 2 if any could not be checked. */

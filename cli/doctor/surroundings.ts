@@ -24,6 +24,7 @@ import {
 import { type Config, endpointsOf } from "../../core/contracts/config/index.ts";
 import { watchedIn } from "../../core/contracts/config/watched.ts";
 import { lifecycleOf, NEEDED_PROCESSES } from "../../core/contracts/lifecycle.ts";
+import { quoted } from "../../core/contracts/util/text.ts";
 import { explain } from "../../views/errors.ts";
 import { formatDuration } from "../../views/format.ts";
 import { openClient } from "../../views/sources/aws.ts";
@@ -69,7 +70,7 @@ export async function checkGroup(
       ? [
           wrong(
             `the launch hook ${launching[0]?.name} exists, but Drover is in the mode observe: new instances get no credentials and no allocations`,
-            `aws autoscaling delete-lifecycle-hook --auto-scaling-group-name ${group.name} --lifecycle-hook-name ${launching[0]?.name}`,
+            `aws autoscaling delete-lifecycle-hook --auto-scaling-group-name ${quoted(group.name)} --lifecycle-hook-name ${quoted(launching[0]?.name ?? "")}`,
           ),
         ]
       : []),
@@ -92,7 +93,7 @@ export async function checkGroup(
         ok(
           `while Drover can't run, ${name} holds a new instance for only ${formatDuration(seconds)}. A longer timeout keeps it through an outage of AWS:`,
           // Without `--default-result`, the hook keeps its own.
-          `aws autoscaling put-lifecycle-hook --auto-scaling-group-name ${group.name} --lifecycle-hook-name ${name} --heartbeat-timeout ${LAUNCH_HOOK_SECONDS}`,
+          `aws autoscaling put-lifecycle-hook --auto-scaling-group-name ${quoted(group.name)} --lifecycle-hook-name ${quoted(name)} --heartbeat-timeout ${LAUNCH_HOOK_SECONDS}`,
         ),
       ),
     ...checkSettings(group, config, found),
@@ -153,7 +154,7 @@ export function checkSettings(
     .filter((process) => NEEDED_PROCESSES.includes(process))
     .join(" ");
   if (suspended) {
-    const command = `aws autoscaling resume-processes --auto-scaling-group-name ${name} --scaling-processes ${suspended}`;
+    const command = `aws autoscaling resume-processes --auto-scaling-group-name ${quoted(name)} --scaling-processes ${suspended}`;
     results.push(
       wrong(
         `Drover can't replace instances while these Auto Scaling processes are suspended: ${suspended}`,
@@ -166,7 +167,7 @@ export function checkSettings(
     results.push(
       wrong(
         `for ${formatDuration(grace)} after a launch Auto Scaling ignores Drover's requests for a replacement, because of the health check grace period`,
-        `aws autoscaling update-auto-scaling-group --auto-scaling-group-name ${name} --health-check-grace-period 300`,
+        `aws autoscaling update-auto-scaling-group --auto-scaling-group-name ${quoted(name)} --health-check-grace-period 300`,
       ),
     );
   }
@@ -180,7 +181,7 @@ export function checkSettings(
     results.push(
       ok(
         "Auto Scaling terminates an unhealthy instance before its replacement is in service. To have it launch first:",
-        `aws autoscaling update-auto-scaling-group --auto-scaling-group-name ${name} ` +
+        `aws autoscaling update-auto-scaling-group --auto-scaling-group-name ${quoted(name)} ` +
           "--instance-maintenance-policy MinHealthyPercentage=100,MaxHealthyPercentage=110",
       ),
     );
@@ -308,7 +309,7 @@ export async function checkSecrets(config: Config): Promise<Result[]> {
         );
       const hasValue = Object.values(VersionIdsToStages).flat().includes("AWSCURRENT");
       if (hasValue) return ok(`${SecretId} exists (${field})`);
-      const command = `aws secretsmanager put-secret-value --secret-id ${SecretId} --secret-string file://token.txt`;
+      const command = `aws secretsmanager put-secret-value --secret-id ${quoted(SecretId)} --secret-string file://token.txt`;
       return wrong(`${SecretId} has no value (${field})`, command);
     } catch (error) {
       if (!(error instanceof ResourceNotFoundException)) {
@@ -317,7 +318,7 @@ export async function checkSecrets(config: Config): Promise<Result[]> {
       if (config.cluster && /^(nomad|consul)\./.test(field ?? "")) {
         return wrong(`the first start has not created ${SecretId}`, "drover history first-start");
       }
-      const command = `aws secretsmanager create-secret --name ${SecretId} --secret-string file://token.txt`;
+      const command = `aws secretsmanager create-secret --name ${quoted(SecretId)} --secret-string file://token.txt`;
       return wrong(`there is no secret ${SecretId} (${field})`, command);
     }
   });

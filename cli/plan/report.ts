@@ -1,13 +1,13 @@
 import { counted, quoted } from "../../core/contracts/util/text.ts";
 import { UserError } from "../../views/errors.ts";
-import { wrap } from "../format-table.ts";
 import { ask } from "../input.ts";
 import { printLabelled } from "../output.ts";
+import { hang, messageWidth, outputWidth, wrapMessage } from "../wrap.ts";
 import type { Change, Verdict } from "./change.ts";
 import type { Plan } from "./plan.ts";
 
 const INDENT = " ".repeat(9);
-const TEXT_WIDTH = 100;
+const MAX_WIDTH = 109;
 const STYLES = { safe: "green", warning: "yellow", confirm: "magenta", refused: "red" } as const;
 
 export function printPlan(plan: Plan): void {
@@ -22,7 +22,7 @@ function formatPlan(plan: Plan): string {
   const { changes, rolls, cost, isNew, verdict, pending } = plan;
   const lines = changes.map(
     ({ verdict, path, edit, effect }) =>
-      `${verdict.padEnd(INDENT.length)}${path}: ${edit}\n${wrap(effect, TEXT_WIDTH).replace(/^/gm, INDENT)}`,
+      `${hang(verdict.padEnd(INDENT.length), `${path}: ${edit}`, messageWidth())}\n${hang(INDENT, effect, Math.min(MAX_WIDTH, outputWidth()))}`,
   );
   const flags = [
     plan.isUpgrade && !plan.poolsKeep && "--roll",
@@ -36,10 +36,13 @@ function formatPlan(plan: Plan): string {
     cost &&
       cost.before !== cost.after &&
       `Estimated cost while idle: $${cost.before} → $${cost.after} a month`,
+  ].flatMap((line) => (line ? wrapMessage(line) : []));
+  // Not wrapped, since the flags are pasted.
+  summary.push(
     `Verdict: ${verdict}${flags && verdict !== "refused" ? `. drover deploy needs ${flags}` : ""}`,
-  ];
+  );
   const none = isNew ? "This is a new deployment." : "The configuration has not changed.";
-  return `${lines.join("\n") || none}\n\n${summary.filter(Boolean).join("\n")}`;
+  return `${lines.join("\n") || none}\n\n${summary.join("\n")}`;
 }
 
 /** @throws {UserError} if a change is refused. */

@@ -35,13 +35,21 @@ export async function drover(
 
 /** The rows of the tables in a text, each as one line: `│ cell │ cell │`, and then the text that stands below it. */
 export function rowsOf(text: string): string[] {
-  return text.split(/^[┌├└].*$/m).flatMap((block) => {
-    const lines = block.match(/^│.*│$/gm)?.map((line) => line.split("│").slice(1, -1)) ?? [];
-    if (!lines[0]) return [];
-    const { own = [], below = [] } = Object.groupBy(lines, ({ length }) =>
-      length === lines[0].length ? "own" : "below",
-    );
-    const cells = lines[0].map((_, column) => own.map((line) => line[column]).join(" "));
-    return `│ ${cells.join(" │ ")} │ ${below.join(" ")}`.replace(/\s+/g, " ").trim();
-  });
+  const rows: { cells: string[]; below: string }[] = [];
+  let starts: number[] = [];
+  for (const line of text.split("\n")) {
+    if (/^[A-Z]+[A-Z ,]* {2}[A-Z ,]+$/.test(line))
+      starts = [...line.matchAll(/(?<=^| {2})\S/g)].map(({ index }) => index);
+    const cells = starts.map((start, column) => line.slice(start, starts[column + 1]));
+    const row = rows.at(-1);
+    if (!line.startsWith(" ")) {
+      if (cells[0]?.endsWith("  ")) rows.push({ cells, below: "" });
+      else starts = [];
+    } else if (starts.length === 0) continue;
+    else if (row.below || cells[0].trim()) row.below += line;
+    else row.cells = row.cells.map((cell, column) => `${cell} ${cells[column]}`);
+  }
+  return rows.map(({ cells, below }) =>
+    `│ ${cells.join(" │ ")} │ ${below}`.replace(/\s+/g, " ").trim(),
+  );
 }

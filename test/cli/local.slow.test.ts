@@ -104,7 +104,7 @@ it("knows what is rotated from the first on, and rotates it", async () => {
     expect(stdout).toContain("  finished, rotated: ");
   }
   const ended = (await run("outcomes")).stdout;
-  expect(ended).toMatch(new RegExp(`rotations +│ rotated +│ ${ROTATE.of.length} `));
+  expect(ended).toMatch(new RegExp(`rotations +rotated +${ROTATE.of.length} `));
   const { tokens } = stack.cluster.vault;
   const { token } = JSON.parse(stack.cluster.aws.secrets.get(SECRET).value);
   expect(tokens.find(old.token)).toBeUndefined();

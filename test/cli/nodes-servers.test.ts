@@ -95,7 +95,7 @@ describe("what Consul says", () => {
       "drover: Consul: GET /v1/catalog/nodes: Consul leaves nodes out that the token may not read: " +
         'the token needs node_prefix "" and service_prefix "" { policy = "read" }\n',
     );
-    expect(stdout).toMatch(/abc002 .* ready, eligible, default │ no answer │/);
+    expect(rowsOf(stdout).join("\n")).toMatch(/abc002 .* ready, eligible, default │ no answer │/);
     expect(stdout).toContain("3 nodes, 0 with disagreements");
     expect(code).toBe(1);
   });

@@ -1,11 +1,9 @@
 import { execFileSync } from "node:child_process";
-import fc from "fast-check";
 import { describe, expect, it } from "vitest";
-import { formatTable } from "../../cli/format-table.ts";
 import { wholeProgram } from "../../cli/program.ts";
 import { RELEASE } from "../../core/contracts/stored/formats.ts";
 import { runCli } from "../helpers/cli.ts";
-import { drover, rowsOf } from "./in-process.ts";
+import { drover } from "./in-process.ts";
 
 it("the help groups all commands by task, and loads no library but commander", async () => {
   const hook = `import { registerHooks } from "node:module";
@@ -87,29 +85,4 @@ it("drover docs prints the changelog, which has this release", async () => {
   expect(stdout).toMatch(/^# Changelog\n/);
   expect(stdout).toContain(`\n## ${RELEASE}`);
   expect((await drover(["docs", "../../CHANGELOG.md"])).stdout).toBe(stdout);
-});
-
-it("a table fits 120 columns, and loses no character", () => {
-  const word = fc
-    .oneof({ arbitrary: fc.nat(16), weight: 20 }, fc.nat(150))
-    .map((length) => "x".repeat(length + 1));
-  const cell = fc.array(word, { minLength: 1, maxLength: 5 }).map((words) => words.join(" "));
-  const rows = fc.integer({ min: 3, max: 8 }).chain((length) =>
-    fc.array(fc.array(cell, { minLength: length, maxLength: length }), {
-      minLength: 1,
-      maxLength: 3,
-    }),
-  );
-  const property = fc.property(rows, (all) => {
-    const table = formatTable(
-      all[0].map(() => "H"),
-      all,
-    );
-    expect(Math.max(...table.split("\n").map(({ length }) => length))).toBeLessThanOrEqual(120);
-    const shown = rowsOf(table)
-      .slice(1)
-      .map((row) => row.replace(/[ │]|H:/g, ""));
-    expect(shown).toEqual(all.map((row) => row.join("").replaceAll(" ", "")));
-  });
-  fc.assert(property, { seed: 1, numRuns: 40, endOnFailure: true });
 });

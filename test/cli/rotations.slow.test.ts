@@ -10,7 +10,7 @@ import { formatTime } from "../../core/contracts/util/time.ts";
 import type { BusEvent } from "../../local/aws/event-bridge.ts";
 import { rotationRow } from "../../views/rotations.ts";
 import { type CliWorld, startCliWorld } from "../helpers/cli.ts";
-import { drover } from "./in-process.ts";
+import { drover, rowsOf } from "./in-process.ts";
 
 /** What a command prints, errors too. */
 async function printed(...run: Parameters<typeof drover>): Promise<string> {
@@ -69,9 +69,7 @@ describe("rotations in the table", () => {
 
   describe("drover rotations", () => {
     it("lists them by name, with what each waits for", async () => {
-      const lines = (await run("rotations"))
-        .split("\n")
-        .map((each) => each.replaceAll(/\s+/g, " "));
+      const lines = rowsOf(await run("rotations"));
       const rows = lines.filter((each) => each.includes("-token"));
       expect(rows).toEqual([
         "│ consul-token │ consul-token │ - │ in progress │ grace │ the one before lives │",
@@ -232,7 +230,7 @@ describe("what is watched", () => {
     async function rows(lookedAt: Date): Promise<string[]> {
       await world.watch.put({ lookedAt, credentials });
       const text = await run();
-      const cells = text.split("\n").map((line) => line.split("│").map((cell) => cell.trim()));
+      const cells = rowsOf(text).map((line) => line.split("│").map((cell) => cell.trim()));
       return cells.filter((row) => row.includes("not rotated")).map((row) => row.join("|"));
     }
 

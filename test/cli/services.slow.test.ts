@@ -69,7 +69,7 @@ describe("drover services", () => {
   it("lists problems first, within 120 columns, with the rule that lifts a blocker", async () => {
     const { code, stdout, stderr } = await run(["services"]);
     expect([code, stderr]).toEqual([0, ""]);
-    expect(stdout).toMatch(/│ big.*│ blog\/mail .*│ web .*│ shop\/mail /s);
+    expect(stdout).toMatch(/^big.*^blog\/mail .*^web .*^shop\/mail /ms);
     expect(stdout).toContain('{ namespace: "blog", job: "mail", leaveData: true }');
     expect(stdout).not.toMatch(/^.{121}|^forged/m);
     expect(stdout).not.toMatch(HOSTILE);
@@ -190,7 +190,7 @@ describe("drover services", () => {
       services,
     });
     const { code, stdout, stderr } = await run(["services", "web"], { NOMAD_ADDR: undefined });
-    expect([code, stdout]).toEqual([0, expect.stringMatching(/│ web .* 2\/2/)]);
+    expect([code, stdout]).toEqual([0, expect.stringMatching(/^web .* 2\/2/m)]);
     expect(stderr).toMatch(/12\d min ago.*no leader.*NOMAD_ADDR is not set/s);
   });
 });

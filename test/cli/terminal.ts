@@ -11,9 +11,10 @@ export const COLOUR_TERMINAL = {
 };
 
 /** Makes standard output and standard error a terminal for the rest of the test. */
-export function pretendTerminal(): void {
+export function pretendTerminal(columns?: number): void {
   const terminal = Object.assign(new Writable({ write: (_chunk, _encoding, done) => done() }), {
     isTTY: true,
+    columns,
     getColorDepth: WriteStream.prototype.getColorDepth,
   });
   for (const stream of ["stdout", "stderr"] as const)
