@@ -34,6 +34,7 @@ const ABOUT: Readonly<Record<ProblemCode, string>> = {
 /** The problems of what runs on the cluster, as opposed to those of Drover and the servers. */
 const OUTSIDE_SETUP: readonly ProblemCode[] = [
   "alarm",
+  "group",
   "failing-node",
   "service",
   "platform-job",

@@ -8,7 +8,7 @@ import { statusOf } from "../../console/server/status.ts";
 import { createLossLog } from "../../core/clients/aws/local-data.ts";
 import { readConfigFile } from "../../core/contracts/config/file.ts";
 import { rowKey } from "../../core/contracts/stored/services.ts";
-import { WATCH_ITEM } from "../../core/contracts/stored/table.ts";
+import { SWEEP_ITEM, WATCH_ITEM } from "../../core/contracts/stored/table.ts";
 import { DEFAULT_LOCAL_CONFIG } from "../../local/stack/config.ts";
 import { startLocalStack } from "../../local/stack/stack.ts";
 import { describeNodes } from "../../views/node-states.ts";
@@ -208,4 +208,15 @@ it("causes come first, and neither their symptoms nor unread sources repeat them
     { why: "Drover's request for consul failed: no (1 other request failed too)." },
     { why: "Group app: it is down. EC2: see above.", command: "b" },
   ]);
+});
+
+it("a pool at its maximum is no fault of the set-up", async () => {
+  const { documents, table } = connectTable(undefined);
+  const cause = { finding: "group-blocked", subject: "web", title: "web is at its maximum size" };
+  const causes = [{ ...cause, why: "A job waits.", command: "drover status --jobs" }];
+  const report = { at: new Date().toISOString(), unread: [], causes };
+  const Item = { ...SWEEP_ITEM, version: 1_000, report };
+  await documents.send(new PutCommand({ TableName: table, Item }));
+  expect(await doctorAbout(/maximum size/)).toEqual(["wrong"]);
+  expect(await doctorAbout(/maximum size/, "--setup-only")).toEqual(["ok"]);
 });
