@@ -70,7 +70,7 @@ it("lets a launched instance in through the real functions, and every source agr
   const ended = JSON.parse((await run("outcomes", "--json")).stdout);
   expect(ended).toMatchObject([{ kind: "node", name: id, group: GROUP, outcome: "joined" }]);
   const told = () => [...stack.slack.messages.values()].map(({ text }) => text);
-  await expect.poll(told).toContain(`${id} of ${GROUP}: joined the cluster`);
+  await expect.poll(told).toContain(`[local] ${id} of ${GROUP}: joined the cluster`);
   const { stdout, stderr } = await run("nodes", "--json");
   expect(stderr).toBe("");
   const nodes = JSON.parse(stdout).nodes as { node: string; disagreements: unknown[] }[];

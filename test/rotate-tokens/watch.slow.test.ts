@@ -51,7 +51,7 @@ describe("a Nomad token that nobody rotates", () => {
     expect(world.world.told().length).toBe(before + 12);
     world.aws.secrets.put(NOMAD_SECRET, world.nomad.createToken({ node: "read" }));
     await world.hours(1);
-    expect(world.world.told().length).toBe(before + 12);
+    expect(world.world.told().slice(before + 12)).toMatchObject([{ outcome: "rotated" }]);
     expect(world.seen(NOMAD)).toMatchObject({ state: "lives" });
     expect(world.seen(NOMAD)).not.toHaveProperty("expiresAt");
   });
