@@ -117,7 +117,9 @@ it.for([WAYS[0][0], WAYS[3][0]])(
     const proxy = await startProxy(env.AWS_ENDPOINT_URL);
     onTestFinished(proxy.stop);
     const behind = { ...env, ...proxy.variables, DROVER_CONFIG_FILE: undefined };
-    expect(await run(folder, behind, bin, "status")).toMatch(/^Services .*task groups/m);
+    await run(folder, env, bin, "mode", "pause", "--reason", "upgrade");
+    expect(await run(folder, behind, bin, "status")).toMatch(/^Mode +PAUSED until/m);
+    expect(proxy.hosts).not.toEqual([]);
   },
 );
 
