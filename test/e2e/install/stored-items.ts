@@ -69,6 +69,11 @@ function expectPrinted(stored, printed, key: string, ...required: string[]): voi
   for (const item of stored) {
     const found = printed.find((each) => each[key] === item[key]);
     expect(found, item[key]).toBeDefined();
+    // A run stores only a placeholder for a node's `successor`, which is derived when printing.
+    for (const [index, node] of (found.nodes ?? []).entries()) {
+      const stored = item.nodes[index].successor;
+      if (!stored || stored.state === "not-needed") delete node.successor;
+    }
     expect(item).toMatchObject(found);
     expect(Object.keys(found)).toEqual(expect.arrayContaining(required));
   }
