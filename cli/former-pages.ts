@@ -18,6 +18,7 @@ export const FORMER_PAGES: ReadonlyMap<string, string> = new Map([
   ["certificates#security", "security#certificates"],
   ["change#limits", "plan-rules#limits"],
   ["change#verdicts", "plan-rules#verdicts"],
+  ["changelog#new-costs", "changelog#new-alarms-and-mails"],
   ["charts", "console#charts"],
   ["charts#limits", "console#limits-of-the-charts"],
   ["charts#what-they-show", "console#what-the-charts-show"],

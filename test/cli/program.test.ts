@@ -62,12 +62,12 @@ it("drover docs --search lists the sections with a phrase, those with it in thei
 });
 
 it("drover docs --search prints commands that show the word, also where headings repeat", async () => {
-  const { stdout } = await drover(["docs", "changelog", "--search", "cost"]);
+  const { stdout } = await drover(["docs", "changelog", "--search", "restore"]);
   const commands = stdout.match(/(?<=^drover ).*/gm);
-  expect(commands.filter((command) => command.includes(" added")).length).toBeGreaterThan(1);
+  expect(commands.filter((command) => command.includes(" fixed")).length).toBeGreaterThan(1);
   expect([...new Set(commands)]).toEqual(commands);
   for (const command of commands)
-    expect((await drover(command.split(" "))).stdout).toMatch(/cost/i);
+    expect((await drover(command.split(" "))).stdout).toMatch(/restore/i);
 });
 
 it("drover docs --search finds the words of a phrase that the manual does not have", async () => {
