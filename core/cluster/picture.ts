@@ -63,6 +63,7 @@ export function waitsIn(nodePool: string, evaluation: BlockedEvaluation): boolea
   return [pool, nodePool].includes("all") || pool === nodePool;
 }
 
+/** The job's node pool. If the evaluation names none, the job counts for every pool. */
 export function nodePoolOf({ failures }: BlockedEvaluation): string {
   return [...failures.values()][0]?.nodePool ?? "all";
 }
