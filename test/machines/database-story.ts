@@ -177,19 +177,23 @@ for (const [part, what, why] of [
   ["registry", "a registry that is away", /can't pull \S+shop:1/],
   ["boot", "an image that does not boot", /did not come up/],
 ] as const) {
-  stepUnderOrders(`${what} costs no order and no downtime`, async () => {
-    const { ID, TaskStates } = await allocationOf("database");
-    await fetch(`http://${HUB}/break/${part}`);
-    await deploy("database", "new");
-    await expect(roll("database")).rejects.toThrow(why);
-    await fetch(`http://${HUB}/break/nothing`);
-    await until(async () =>
-      expect(await members("database")).toMatchObject([
-        { InstanceId: nodes.at(-1), ProtectedFromScaleIn: false },
-      ]),
-    );
-    expect(await allocationOf("database")).toMatchObject({ ID, TaskStates });
-  });
+  stepUnderOrders(
+    `${what} costs no order and no downtime`,
+    async () => {
+      const { ID, TaskStates } = await allocationOf("database");
+      await fetch(`http://${HUB}/break/${part}`);
+      await deploy("database", "new");
+      await expect(roll("database")).rejects.toThrow(why);
+      await fetch(`http://${HUB}/break/nothing`);
+      await until(async () =>
+        expect(await members("database")).toMatchObject([
+          { InstanceId: nodes.at(-1), ProtectedFromScaleIn: false },
+        ]),
+      );
+      expect(await allocationOf("database")).toMatchObject({ ID, TaskStates });
+    },
+    { staysOpen: true },
+  );
 }
 
 stepUnderOrders(

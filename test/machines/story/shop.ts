@@ -48,10 +48,10 @@ export async function shopClients() {
 
 let lastNumber = Math.floor(Date.now() / 100) % 1e9;
 
-/** @returns the order's number if the shop has confirmed it. */
-async function order(): Promise<number | undefined> {
+async function order() {
   const number = ++lastNumber;
-  return (await request("web", `/order/${number}`)).text === `200 [${number}]` ? number : undefined;
+  const answer = await request("web", `/order/${number}`);
+  return { ...answer, number, isConfirmed: answer.text === `200 [${number}]` };
 }
 
 async function numbersAt(path: string): Promise<number[]> {
@@ -67,16 +67,20 @@ export async function awaitShop() {
     expect(jobs).toEqual(expect.arrayContaining(["database", "queue", ...WORKERS]));
     expect(await providers("web")).toHaveLength(2);
     expect(await providers("redis")).toHaveLength(1);
-    const number = await order();
-    expect(number, "the confirmed order").toBeDefined();
+    const { number, isConfirmed, text } = await order();
+    expect(isConfirmed, text).toBe(true);
     await until(async () => expect(await numbersAt("/shipped")).toContain(number), 10);
   }, 600);
 }
 
-/** A test that runs under four orders a second. Afterwards the shop has to work, and to have every order that it confirmed. */
+/**
+ * A test that runs under four orders a second. Afterwards the shop has to work, and to have every order that it confirmed.
+ * @param staysOpen the shop also has to confirm every order.
+ */
 export function stepUnderOrders(
   name: string,
   happen: (context: Pick<TestContext, "annotate">) => Promise<unknown>,
+  { staysOpen = false } = {},
 ) {
   test(name, async ({ annotate }) => {
     const sent = [order()];
@@ -87,7 +91,8 @@ export function stepUnderOrders(
     } finally {
       clearInterval(timer);
     }
-    const confirmed = (await Promise.all(sent)).filter(Boolean);
+    const orders = await Promise.all(sent);
+    const confirmed = orders.flatMap(({ isConfirmed, number }) => (isConfirmed ? number : []));
     await annotate(`${confirmed.length} of ${sent.length} orders were confirmed`);
     expect(confirmed.length).toBeGreaterThan(0);
     const stored = new Set(await until(() => numbersAt("/orders")));
@@ -95,5 +100,7 @@ export function stepUnderOrders(
       confirmed.filter((number) => !stored.has(number)),
       "lost orders",
     ).toEqual([]);
+    const unconfirmed = orders.filter(({ isConfirmed }) => !isConfirmed);
+    if (staysOpen) expect(unconfirmed, `unconfirmed since ${orders[0].at.toJSON()}`).toEqual([]);
   });
 }
