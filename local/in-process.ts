@@ -37,7 +37,7 @@ import type { ApiName } from "./aws/operations.ts";
 import type { MemoryTable } from "./aws/table.ts";
 import { answerConsul, answerOfAgent } from "./consul/http.ts";
 import type { ConsulModel } from "./consul/model.ts";
-import type { FaceRequest, Headers } from "./face.ts";
+import { type FaceRequest, type Headers, SERVER_ERRORS } from "./face.ts";
 import { answerNomad } from "./nomad/http.ts";
 import type { NomadModel } from "./nomad/model.ts";
 import { answerVault } from "./vault/http.ts";
@@ -121,11 +121,30 @@ export function modelVaultSession(
 }
 
 export function inProcessNomad(model: NomadModel): Transport {
-  return carryTo((request) => answerNomad(model, request));
+  return waitingForLeader(
+    5,
+    carryTo((request) => answerNomad(model, request)),
+  );
 }
 
 export function inProcessConsul(model: ConsulModel): Transport {
-  return carryTo((request) => answerConsul(model, request));
+  return waitingForLeader(
+    7,
+    carryTo((request) => answerConsul(model, request)),
+  );
+}
+
+/** A server without a leader holds a request before it refuses, so a caller with less patience gets no answer. */
+function waitingForLeader(holdSeconds: number, transport: Transport): Transport {
+  return {
+    ...transport,
+    async send(request, timeout = Number.POSITIVE_INFINITY) {
+      const answer = await transport.send(request);
+      if (answer.body === SERVER_ERRORS["no-leader"].message && timeout <= holdSeconds * 1_000)
+        throw new TransportError(`${transport.address}: no complete response in time`);
+      return answer;
+    },
+  };
 }
 
 export function inProcessVault(model: VaultModel): Transport {

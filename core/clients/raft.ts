@@ -103,7 +103,24 @@ const CLIENTS: Readonly<Record<"consul" | "nomad", readonly [string, z.ZodType<s
   nomad: ["/v1/nodes", z.array(NomadClient)],
 };
 
+/** With `stale` the agent answers itself instead of asking the leader. */
+const LEADER_PROBE = {
+  method: "GET",
+  path: "/v1/status/leader",
+  query: { stale: "" },
+  singleTryTimeoutSeconds: TIMEOUT_SECONDS,
+} as const;
 const HasLeader = z.string().transform(Boolean);
+
+/** Whether a server of Nomad or Consul knows a leader. Undefined if the server does not say. */
+export async function readHasLeader(http: ApiHttp): Promise<boolean | undefined> {
+  try {
+    return (await http.read(LEADER_PROBE, HasLeader))?.value;
+  } catch (error) {
+    if (!(error instanceof PortError)) throw error;
+    return undefined;
+  }
+}
 
 const Host = z
   .object({
@@ -126,9 +143,7 @@ async function readState(product: Product, http: ApiHttp): Promise<AgentState> {
   try {
     if (product === "vault")
       return await http.send({ ...call, path: VAULT_PROBE }).then(() => "works");
-    // With `stale` the agent answers itself instead of asking the leader.
-    const leader = { ...call, path: "/v1/status/leader", query: { stale: "" } };
-    return (await http.read(leader, HasLeader))?.value ? "works" : "waits";
+    return (await http.read(LEADER_PROBE, HasLeader))?.value ? "works" : "waits";
   } catch (error) {
     // Reaching Drover's own deadline says nothing about the agent.
     if (!(error instanceof PortError) || error instanceof OutOfTime) throw error;

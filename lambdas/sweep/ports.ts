@@ -144,6 +144,8 @@ export interface SweepNomadClient
   /** The allocations that have failed or are pending, but of failed batch runs only the newest. Probes are left out. */
   failedOrPending(): Promise<UnsettledAllocation[]>;
   servers(): Promise<NomadServer[]>;
+  /** Undefined if no server says. */
+  hasLeader(): Promise<boolean | undefined>;
   /** Fails if Drover's token may not drain nodes. It changes nothing. */
   checkWriteAccess(): Promise<void>;
   /** Whether the token has `scale-job` in every namespace. Drains work without it. */
@@ -166,6 +168,8 @@ export interface SweepConsulClient
   failed(): Promise<ReadonlySet<string>>;
   /** The leader's address; undefined when there is none. */
   leader(): Promise<string | undefined>;
+  /** Undefined if no server says. */
+  hasLeader(): Promise<boolean | undefined>;
 }
 
 export interface OverdueTick {

@@ -9,12 +9,12 @@ import type { Config } from "../../core/contracts/config/index.ts";
 import { type GroupName, type InstanceId, isHybrid } from "../../core/contracts/ids.ts";
 import { isInService } from "../../core/contracts/lifecycle.ts";
 import { METRICS } from "../../core/contracts/names.ts";
-import { outageIn } from "../../core/contracts/server-outage.ts";
 import type { Product } from "../../core/contracts/stored/snapshots.ts";
 import type { KnownLeader, SweepMemory } from "../../core/contracts/stored/sweep-item.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
 import type { PortError } from "../../core/engine/ports/index.ts";
 import { leaderAndTermOf } from "../../core/health/readers.ts";
+import { readOutage } from "./causes/outage.ts";
 import { findFullDisks } from "./disks.ts";
 import { placeEntries, placeNodes } from "./place-nodes.ts";
 import type { SweepPorts } from "./ports.ts";
@@ -161,25 +161,11 @@ async function readSources(ports: SweepPorts, config: Config, tryCall: TryCall) 
     critical: consul && tryCall("Consul's critical nodes", () => consul.critical()),
     consulLeader: consul && tryCall("Consul's leader", () => consul.leader()),
   });
-  const outages = {
-    ...outageOf("nomad", errors.nomad, seen.nodes !== undefined),
-    ...outageOf("consul", errors.consul, seen.consulLeader !== undefined),
-  };
-  return { ...seen, outages };
-}
-
-/** @param hasAnswered another request to the same servers has succeeded. */
-function outageOf(
-  product: Product,
-  error: PortError | undefined,
-  hasAnswered: boolean,
-): Survey["outages"] {
-  if (error?.kind !== "unavailable") return {};
-  const outage = outageIn(error.message);
-  // The request for the product's token may have failed, in Vault or in AWS.
-  if (error.system === "vault") return { vault: outage };
-  const isOwn = error.system === product || error.system === "time";
-  return isOwn && !(hasAnswered && outage === "no-answer") ? { [product]: outage } : {};
+  const [ofNomad, ofConsul] = await Promise.all([
+    readOutage("nomad", errors.nomad, seen.nodes !== undefined, ports, tryCall),
+    readOutage("consul", errors.consul, seen.consulLeader !== undefined, ports, tryCall),
+  ]);
+  return { ...seen, outages: { ...ofNomad, ...ofConsul } };
 }
 
 /** The members whose host name and address are needed, since no agent in Nomad, or none in Consul, has their id. */

@@ -30,7 +30,9 @@ export function startConsulAgentFace(model: ConsulModel, name: string): Promise<
 
 /** What Consul answers; undefined when no server does. */
 export function answerConsul(model: ConsulModel, request: FaceRequest): HttpResponse | undefined {
-  return answerDespite(model.faults.take(), ERRORS, () => carryOut(model, request));
+  const fault = model.faults.take();
+  if (fault === "no-leader" && request.url.startsWith("/v1/status/leader")) return jsonAnswer("");
+  return answerDespite(fault, ERRORS, () => carryOut(model, request));
 }
 
 const ERRORS = {

@@ -32,6 +32,8 @@ export function startNomadFace(model: NomadModel, port = 0): Promise<ServedFace>
 /** What Nomad answers; undefined when no server does. */
 export function answerNomad(model: NomadModel, request: FaceRequest): HttpResponse | undefined {
   const fault = model.faults.take() ?? troubleOf(model, request);
+  if (fault === "no-leader" && /^\/v1\/status\/leader\?.*stale/.test(request.url))
+    return jsonAnswer("");
   return answerDespite(fault, ERRORS, () => carryOut(model, request));
 }
 
@@ -146,7 +148,7 @@ const ROUTES: readonly Route[] = [
     methods: { GET: servers.readVariable, ...write(servers.putVariable) },
   },
   { path: /^\/\.well-known\/jwks\.json$/, methods: { GET: servers.signingKeys } },
-  { path: /^\/v1\/status\/leader$/, methods: { GET: servers.leader }, needsLeader: true },
+  { path: /^\/v1\/status\/leader$/, methods: { GET: servers.leader } },
   { path: /^\/v1\/status\/peers$/, methods: { GET: servers.peers } },
   {
     path: /^\/v1\/operator\/autopilot\/health$/,

@@ -1,6 +1,11 @@
+import { VirtualClock } from "../../local/clock.ts";
+import { ModelCluster } from "../../local/cluster.ts";
+import { ConsulModel } from "../../local/consul/model.ts";
+import { inProcessConsul, inProcessNomad } from "../../local/in-process.ts";
 import { startModelConsul } from "../contract-suites/consul/cluster.ts";
 import { consulContract } from "../contract-suites/consul/index.ts";
 import { startOwnConsul } from "../contract-suites/consul/real-consul.ts";
+import { leaderlessContract } from "../contract-suites/leaderless.ts";
 import { batchRunsContract } from "../contract-suites/nomad/batch-runs.ts";
 import {
   startModelCluster,
@@ -38,6 +43,18 @@ consulContract("the model's HTTP face", startModelConsul);
 
 // `npm run test:e2e` always runs it against a real one.
 if (CONSUL_BIN) consulContract(`a real Consul (${CONSUL_BIN})`, () => startOwnConsul(CONSUL_BIN));
+
+leaderlessContract("the model of Nomad", "nomad", async () => {
+  const { nomad } = new ModelCluster(new VirtualClock());
+  nomad.faults.set("no-leader");
+  return { address: "model:", transport: inProcessNomad(nomad) };
+});
+
+leaderlessContract("the model of Consul", "consul", async () => {
+  const consul = new ConsulModel(new VirtualClock());
+  consul.faults.set("no-leader");
+  return { address: "model:", transport: inProcessConsul(consul) };
+});
 
 const { BAO_BIN } = process.env;
 

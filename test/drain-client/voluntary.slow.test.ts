@@ -108,7 +108,7 @@ describe("replacements and what stands in their way", () => {
     it("while Nomad has no leader", async () => {
       scenario.cluster.nomad.faults.set("no-leader");
       recommend();
-      await waitsFor("No cluster leader");
+      await waitsFor("no answer");
       scenario.cluster.nomad.faults.set(undefined);
       expect(await scenario.finished()).toBe("drained");
     });

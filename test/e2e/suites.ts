@@ -25,7 +25,7 @@ const HANDS_OFF = real(
   "existing-cluster",
   "operators-drain",
 );
-const CONTRACTS = real("nomad-contract", "consul-contract");
+const CONTRACTS = real("nomad-contract", "consul-contract", "leaderless-contract");
 const SERVERS = real("servers", "long-outage", "found-servers");
 const BACKUP = real("backup");
 const BOOTED = real("cluster", "platform");

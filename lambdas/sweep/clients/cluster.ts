@@ -31,6 +31,7 @@ import { entriesOf } from "../../../core/clients/nomad/task-groups.ts";
 import { createTaskOutcomes } from "../../../core/clients/nomad/task-outcomes.ts";
 import { timeOf } from "../../../core/clients/nomad/task-states.ts";
 import { createWorkloads } from "../../../core/clients/nomad/workloads.ts";
+import { readHasLeader } from "../../../core/clients/raft.ts";
 import { isDownOrDisconnected } from "../../../core/cluster/identity.ts";
 import { jobKey } from "../../../core/cluster/services.ts";
 import { isProbeJob } from "../../../core/contracts/probe.ts";
@@ -120,6 +121,7 @@ export function createSweepNomadClient(
         }));
     },
     servers: () => readServers(http),
+    hasLeader: () => readHasLeader(http),
     mayScale: () => mayScale(http),
     async setEligibility(id, eligible) {
       const path = `/v1/node/${id}/eligibility`;
@@ -155,6 +157,7 @@ export function createSweepConsulClient(
     critical: () => listCritical(http),
     serviceChecks: () => listServiceChecks(http),
     leader: () => leader(http),
+    hasLeader: () => readHasLeader(http),
     hasNodeToken: createNodeTokens(http, options).hasNodeToken,
     close,
   };
