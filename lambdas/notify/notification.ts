@@ -22,6 +22,8 @@ export interface NotificationEvent
   readonly name: string;
   readonly why: string;
   readonly isAboutJob?: boolean;
+  /** So many jobs have such an event that editing a message is better than sending another. */
+  readonly isOneOfMany?: boolean | undefined;
 }
 
 /** @param problemSince when the problem began that the event belongs to. A problem that returns after its end is no duplicate. */
@@ -105,7 +107,10 @@ function describe(event: DroverEvent): Omit<NotificationEvent, "says" | "meanwhi
   }
 }
 
-/** Each job gets its own message, because nobody would notice an edit to a message about another job. Jobs with one cause share it. */
+/**
+ * Each job gets its own message, because nobody would notice an edit to a message about another job. Jobs that are reported
+ * together for one cause share a message.
+ */
 function describeJob(
   job: string,
   { finding, why, command = "drover status", isOneOfMany, cause, at }: FindingDetail,
@@ -117,6 +122,7 @@ function describeJob(
     id: `${job} ${at.toISOString()}`,
     name: job,
     isAboutJob: true,
+    isOneOfMany,
     why,
     one,
     several: { what: "services", command: "drover status" },
@@ -124,7 +130,7 @@ function describeJob(
   if (!cause?.why) return event;
   return {
     ...event,
-    kind: `${finding}/${cause.finding}/${cause.subject}`,
+    kind: `${finding}/${cause.finding}/${cause.subject}${isOneOfMany ? "/many" : ""}`,
     why: why.replace(cause.why, ""),
     advice: oneLine(cause.why, MAX_REASON_CHARACTERS),
     several: { ...event.several, command: one.command },
@@ -180,7 +186,7 @@ export function withNotificationEvents(
   const latestSeen = Array.from(seenAt, ([id, at]) => ({ id, at })).slice(-MAX_SEEN_IDS);
   const [latest] = newEvents;
   if (!latest) return stored && { ...stored, heard: latestSeen };
-  const { one, several, says, meanwhile, advice, isAboutJob } = latest;
+  const { one, several, says, meanwhile, advice, isAboutJob, isOneOfMany } = latest;
   const empty = {
     count: 0,
     first: [],
@@ -196,7 +202,7 @@ export function withNotificationEvents(
   let message: NotificationRecord = { version, lease, tick, latestAt: now, heard: [], ...empty };
   if (stored && !isMessageClosed(stored, now)) {
     // A summary would repeat jobs that may have recovered, and lack the reasons of the new ones. `sent` keeps the pause.
-    const startsAnew = isAboutJob && !canUpdate && sent && isAllSent(stored);
+    const startsAnew = isAboutJob && !(canUpdate && isOneOfMany) && sent && isAllSent(stored);
     message = startsAnew ? { ...message, sent: { at: sent.at, count: 0 } } : stored;
   }
   const named = [...message.first, ...newEvents.map(({ name, why }) => ({ name, why }))];
@@ -204,6 +210,7 @@ export function withNotificationEvents(
   return {
     ...message,
     ...(isAboutJob && { otherJobs: fitIntoList(others) }),
+    ...(advice && { advice, several }),
     latestAt: now,
     count: message.count + newEvents.length,
     first: named.slice(0, MAX_NAMED),

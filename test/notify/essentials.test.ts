@@ -175,6 +175,30 @@ it("a message about 2,000 jobs counts those that it can't name", async () => {
   expect(text.match(/worker-/g).length + Number(/and (\d+) more/.exec(text)[1])).toBe(2_000);
 });
 
+it.each([
+  ["a message of its own", undefined, ["wiki: no healthy replica", "web: no healthy replica"]],
+  ["an edit among many", true, ["2 services: no healthy replica"]],
+])("in Slack, a later outage with the same cause is %s", async (_, isOneOfMany, titles) => {
+  const world = new Notifying();
+  for (const job of ["wiki", "web"]) {
+    const cause = { finding: "launches-failing", subject: "clients", why: `Advice at ${job}.` };
+    const command = `command at ${job}`;
+    world.tell("Finding", {
+      finding: "service-down",
+      job,
+      why: "down",
+      cause,
+      command,
+      isOneOfMany,
+    });
+    await world.clock.advance(300);
+  }
+  expect(world.titles()).toEqual(titles);
+  expect(JSON.stringify([...world.slack.messages.values()].at(-1))).toMatch(
+    /Advice at web.*command at web/,
+  );
+});
+
 const DEAD = { kind: "agent-silent", job: "web" };
 const LOST = { kind: "disk-lost", job: "db" };
 it.each([
