@@ -36,6 +36,7 @@ const METRIC_OF = {
   // The alarms about these depend on no finding.
   "servers-unusable": undefined,
   "group-blocked": undefined,
+  "group-at-maximum": undefined,
 } as const;
 
 /** Limits the sweep's item. Further faults are reported as these end. */
@@ -76,9 +77,8 @@ export class Faults {
     this.#ends.set(keyOf(fault), how);
   }
 
-  isReported(finding: FaultFinding, subject: string, code?: string): boolean {
-    const reported = this.#reported.get(keyOf({ finding, subject }));
-    return reported !== undefined && (!code || reported.code === code);
+  isReported(finding: FaultFinding, subject: string): boolean {
+    return this.#reported.has(keyOf({ finding, subject }));
   }
 
   /** Reports the faults that have begun, have another code, or have outlived their cause. The next call repeats a report that fails. */
@@ -93,7 +93,8 @@ export class Faults {
       if (known?.cause && cause) return void this.#reported.set(key, next);
       const hasOutlived =
         secondsBetween(known?.cause?.seenAt ?? seenAt, seenAt) >= OUTLIVED_SECONDS;
-      const isNews = known ? known.code !== code || hasOutlived : free-- > 0;
+      const hasNewCode = code !== undefined && code !== known?.code;
+      const isNews = known ? hasNewCode || hasOutlived : free-- > 0;
       if (!isNews) return;
       ports.log.warn(why);
       if (await send({ ...fault, cause }, ports, tryCall)) this.#reported.set(key, next);

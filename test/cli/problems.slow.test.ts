@@ -212,7 +212,11 @@ it("causes come first, and neither their symptoms nor unread sources repeat them
 
 it("a pool at its maximum is no fault of the set-up", async () => {
   const { documents, table } = connectTable(undefined);
-  const cause = { finding: "group-blocked", subject: "web", title: "web is at its maximum size" };
+  const cause = {
+    finding: "group-at-maximum",
+    subject: "web",
+    title: "web is at its maximum size",
+  };
   const causes = [{ ...cause, why: "A job waits.", command: "drover status --jobs" }];
   const report = { at: new Date().toISOString(), unread: [], causes };
   const Item = { ...SWEEP_ITEM, version: 1_000, report };

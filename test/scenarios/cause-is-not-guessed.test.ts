@@ -48,6 +48,15 @@ it("a cut network is one mail, and its end another", async () => {
 });
 
 it.each([
+  ["nomad", /Nomad has no leader.*Bring a majority/],
+  ["consul", /Consul has no leader.*Bring a majority/],
+])("an attached %s that holds requests for a leader is no network fault", async (product, text) => {
+  const { world, mailsWithin } = await attached();
+  world[product].faults.set("no-leader");
+  expect(await mailsWithin(6)).toEqual(matching(text));
+});
+
+it.each([
   [0, created],
   [1, withWiki],
 ])("a terminated node with %i services has as many mails", async (count, start) => {
@@ -99,6 +108,49 @@ outsideGate(() => {
     expect(stage.hasCounted(METRICS.launchesFailing)).toBe(false);
   });
 
+  it("machines that still do not join after the servers' outage count", async () => {
+    const stage = await attached({}, { heal: { enabled: false } });
+    stage.setImage(NO_NOMAD);
+    lose(stage, 2);
+    await stage.pass(4);
+    stage.nomad.faults.set("away");
+    await stage.pass(10);
+    stage.nomad.faults.set(undefined);
+    expect(await stage.mailsWithin(8)).toEqual(matching(/can use them again/));
+    expect((await stage.mailsWithin(8)).join()).toContain("2 new machines of clients did not join");
+  });
+
+  it("a denied action does not hide a maximum, and each has its end", async () => {
+    const { aws, group, run, hostOf, mailsWithin } = await attached();
+    for (const id of ["a", "b", "c"]) run(id);
+    await mailsWithin(2);
+    aws.faults.deny("autoscaling:CompleteLifecycleAction");
+    aws.autoScaling.terminateInstance(hostOf("a"), false);
+    expect(await mailsWithin(10)).toEqual(matching(/AWS has denied/));
+    run("wiki");
+    const mails = await mailsWithin(18);
+    expect(mails).toEqual(matching(/at its maximum size/, /wiki has been down.*maximum of 3/s));
+    aws.faults.heal();
+    expect((await mailsWithin(25)).join()).toMatch(
+      /No operation has waited.*Still open: at its max/,
+    );
+    group.maxSize = 4;
+    expect(await mailsWithin(3)).toEqual(matching(/no longer keeps a job waiting/));
+  });
+
+  it("a lack of capacity is news after another reason for the same shortage", async () => {
+    const stage = await attached();
+    const { aws, group, mailsWithin } = stage;
+    group.suspended.add("Launch");
+    lose(stage);
+    expect(await mailsWithin(25)).toEqual(matching(/suspended processes/));
+    aws.autoScaling.setLacksCapacity(group.name);
+    aws.autoScaling.resumeProcesses(group.name, ["Launch"]);
+    expect(await mailsWithin(10)).toEqual(matching(/sufficient capacity/));
+    aws.autoScaling.setLacksCapacity(group.name, false);
+    expect(await mailsWithin(15)).toEqual(matching(/no longer below/));
+  });
+
   it("joins that are given up early count too", async () => {
     const stage = await created(
       SHIPPED.init().replace("maxSize: 3", "$&\n      join: { timeoutSeconds: 200 }"),
@@ -108,6 +160,34 @@ outsideGate(() => {
     expect(await stage.mailsWithin(11)).toEqual(
       matching(/2 new machines of shop-default did not join/),
     );
+  });
+
+  it("a join whose time an outage of the servers has used up does not count", async () => {
+    const stage = await withWiki();
+    failLaunches(stage, 1);
+    lose(stage);
+    await stage.pass(4);
+    stage.world.servers.unreachable.add(stage.world.leader);
+    await stage.pass(7);
+    stage.world.servers.unreachable.clear();
+    await stage.pass(20);
+    expect(stage.nomad.serving("wiki")).toHaveLength(1);
+    expect(stage.hasCounted(METRICS.launchesFailing)).toBe(false);
+  });
+
+  it("shrinking keeps an empty machine of the former image while joins fail", async () => {
+    const { world, nomad, group, setImage, pass } = await withWiki();
+    const scale = (count: number) => nomad.scaleJob(nomad.serving("wiki")[0].job, count);
+    scale(2);
+    await pass(5);
+    const old = world.serving();
+    setImage(NO_NOMAD);
+    group.launchTemplate.pinned = ++group.launchTemplate.latest;
+    scale(3);
+    await pass(13);
+    scale(1);
+    await pass(45);
+    expect([old.length, world.serving()]).toEqual([2, old]);
   });
 
   it("joins during a pause do not count", async () => {

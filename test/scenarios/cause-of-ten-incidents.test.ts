@@ -55,7 +55,12 @@ const INCIDENTS: Record<string, Incident> = {
   },
   "a cut network": {
     strike({ world, nomad }) {
-      if (!world.servers) return stopServers(nomad, 0);
+      if (!world.servers) {
+        const cut = (fault?: "away") =>
+          [nomad, world.consul].map(({ faults }) => faults.set(fault));
+        cut("away");
+        return cut;
+      }
       world.servers.unreachable.add(world.leader);
       return () => world.servers.unreachable.clear();
     },
@@ -65,7 +70,7 @@ const INCIDENTS: Record<string, Incident> = {
   "no leader": {
     hasThreeZones: true,
     strike({ world, nomad }) {
-      if (!world.servers) return stopServers(nomad, 1);
+      if (!world.servers) return stopFollowers(nomad);
       const stopped = world.members().slice(1);
       for (const id of stopped) world.servers.rafts.nomad.stop(id);
       return () => stopped.map((id) => world.servers.rafts.nomad.start(id, 3));
@@ -101,12 +106,16 @@ const INCIDENTS: Record<string, Incident> = {
   },
   "a dead zone": {
     hasThreeZones: true,
-    strike({ aws, group, hostOf }) {
+    strike({ aws, world, group, hostOf }) {
       const { zone } = aws.ec2.get(hostOf("wiki"));
       const exhaust = (zones = []) => aws.autoScaling.setExhaustedZones(group.name, zones);
       exhaust([zone]);
-      for (const each of [...group.members.values()])
-        if (each.zone === zone) aws.ec2.terminate(each.instanceId);
+      for (const { instanceId } of [...group.members.values()].filter(
+        (each) => each.zone === zone,
+      )) {
+        void world.machines.find(instanceId).powerOff();
+        aws.ec2.impair(instanceId, "system");
+      }
       return exhaust;
     },
   },
@@ -122,8 +131,8 @@ const INCIDENTS: Record<string, Incident> = {
   },
 };
 
-function stopServers({ servers }: Stage["nomad"], spared: number) {
-  const names = servers.all.slice(spared).map(({ name }) => name);
+function stopFollowers({ servers }: Stage["nomad"]) {
+  const names = servers.all.slice(1).map(({ name }) => name);
   for (const name of names) servers.kill(name);
   return () => names.map((name) => servers.start(name));
 }
@@ -144,7 +153,7 @@ async function play({ strike, first, end }: Incident, stage: Stage): Promise<voi
   expect(during.join()).not.toMatch(/Add capacity|suspended processes|no longer applies/);
   const subjects = during.map((text) => text.split("\n")[0]);
   expect(subjects).toEqual([...new Set(subjects)].filter((each) => each.startsWith("[shop] ")));
-  expect(after.join()).not.toMatch(/Add capacity|: blocked by/);
+  expect(after.join()).not.toMatch(/Add capacity|: blocked by|: at its maximum/);
   expect(after.filter((text) => end.test(text))).toHaveLength(1);
 }
 

@@ -14,7 +14,7 @@ export function* causeProblems(sweep: SweepReport | undefined, now: Date): Itera
     const problem = { tone: "bad", title, why, command } as const;
     if (finding === "servers-unusable")
       yield { ...problem, code: "servers", subject: { kind: "servers" } };
-    if (finding === "group-blocked" || finding === "group-short")
+    if (["group-blocked", "group-at-maximum", "group-short"].includes(finding))
       yield { ...problem, code: "group" };
   }
   for (const { group, why, since } of sweep?.failingSetups ?? []) {

@@ -170,9 +170,15 @@ export const NEWS = {
       needsYou: true,
     },
     "group-blocked": {
-      says: "blocked by a permission or a size limit",
-      saysAtEnd: "nothing waits for a permission or a size limit any more",
-      meanwhile: "Drover keeps checking, and does not lift the limit itself.",
+      says: "blocked by a missing permission",
+      saysAtEnd: "nothing waits for a permission any more",
+      meanwhile: "Drover keeps trying the action.",
+      needsYou: true,
+    },
+    "group-at-maximum": {
+      says: "at its maximum size, and a job waits",
+      saysAtEnd: "its maximum size no longer keeps a job waiting",
+      meanwhile: "Drover keeps checking, and does not raise the maximum itself.",
       needsYou: true,
     },
     "group-short": {

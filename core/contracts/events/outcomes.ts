@@ -72,6 +72,7 @@ export const FINDINGS = [
   "servers-unusable",
   /** AWS denies an action on a group, or the group's maximum size keeps a job waiting. */
   "group-blocked",
+  "group-at-maximum",
   /** These name a subject of the sweep's alarm with the same name. */
   "group-short",
   "group-unmanaged",

@@ -57,8 +57,10 @@ export const PendingJoin = z.object({
   instanceId: InstanceId,
   group: GroupName,
   seenAt: Instant,
-  /** Since when nothing but the machine itself has held the join up. Missing once the join is counted or excused. */
+  /** Since when nothing but the machine itself has held the join up. Missing once the join is counted. */
   since: Instant.optional(),
+  /** An outage of the servers has used up time of the join, so its timeout says nothing about the machine. */
+  hasMetOutage: z.literal(true).optional(),
 });
 export type PendingJoin = z.output<typeof PendingJoin>;
 

@@ -80,8 +80,13 @@ export function createTablePorts(
         ifUnreadable([]),
       ),
     async failingGroups() {
-      const failures = await createFailedLaunches(client, table).all().catch(ifUnreadable([]));
-      return failures.map(({ group }) => group);
+      const failures = await Promise.all([
+        createFailedLaunches(client, table).all().catch(ifUnreadable([])),
+        readSweep(SWEEP_ITEM, (stored) => ({ answer: stored?.failedJoins ?? [] })).catch(
+          ifUnreadable([]),
+        ),
+      ]);
+      return failures.flat().map(({ group }) => group);
     },
     async rolling() {
       const runs = allReadable(RunItem, await query(TABLE.partitionKey, RUNS_PARTITION));

@@ -35,13 +35,6 @@ export function causesOf(view: GroupView): FoundCause[] {
   const { name, servers, denial, setup, launches, notLaunched, maximum } = view;
   const causes: (Omit<FoundCause, "subject"> | "" | undefined)[] = [
     servers,
-    denial && {
-      finding: "group-blocked",
-      code: denial.action,
-      title: `AWS denies ${denial.action} for ${name}`,
-      why: `AWS has denied ${denial.action} to the function ${denial.caller} since ${formatTime(denial.since)}, which holds up its work on ${name}. Allow the action in the function's role, its permissions boundary and your service control policies. For the steps:`,
-      command: "drover docs alarms aws-refused",
-    },
     setup && {
       finding: "setup-failing",
       title: `The setup script of ${name} fails`,
@@ -55,16 +48,24 @@ export function causesOf(view: GroupView): FoundCause[] {
     },
     notLaunched && {
       finding: "group-short",
+      code: "not-launched",
       title: `EC2 launches no instance for ${name}`,
       why: `${notLaunched} If EC2 lacks capacity, give the group more instance types or zones. For other reasons:`,
       command: "drover docs alarms group-short",
     },
     maximum && {
-      finding: "group-blocked",
-      code: "maximum",
+      finding: "group-at-maximum",
       title: `${name} is at its maximum size`,
       why: `${name} has reached its maximum of ${maximum.size}, and another node is needed for ${listed([...new Set(maximum.jobs.map(jobName))])}. Raise the group's maximum (maxSize), or run fewer allocations. To see what waits:`,
       command: "drover status --jobs",
+    },
+    // Each cause above keeps a node away by itself, while the denied action may concern another operation.
+    denial && {
+      finding: "group-blocked",
+      code: denial.action,
+      title: `AWS denies ${denial.action} for ${name}`,
+      why: `AWS has denied ${denial.action} to the function ${denial.caller} since ${formatTime(denial.since)}, which holds up its work on ${name}. Allow the action in the function's role, its permissions boundary and your service control policies. For the steps:`,
+      command: "drover docs alarms aws-refused",
     },
   ];
   return causes.flatMap((cause) => (cause ? { subject: name, ...cause } : []));

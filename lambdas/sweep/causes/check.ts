@@ -88,8 +88,7 @@ export async function checkCauses(
     });
     byGroup.set(name, causes);
     const about = { group: name, subject: name };
-    // Of two causes with the same finding, the one that is added last is reported.
-    for (const { title: _, ...cause } of causes.toReversed())
+    for (const { title: _, ...cause } of causes)
       if (cause.subject === name) faults.add({ ...about, ...cause });
     if (shortage && !shortage.isNotLaunched) {
       const suspected = launches.undecided.has(name)
@@ -106,12 +105,11 @@ export async function checkCauses(
       });
     }
     const denied = before.denials?.find((each) => each.group === name && isLasting(each));
-    faults.explainEnd(
-      { finding: "group-blocked", subject: name },
-      denied
-        ? `No operation has waited for ${denied.action} for ${DENIAL_MINUTES} minutes. Drover does not test the permission.`
-        : "The group's maximum size no longer keeps a job waiting.",
-    );
+    if (denied)
+      faults.explainEnd(
+        { finding: "group-blocked", subject: name },
+        `No operation has waited for ${denied.action} for ${DENIAL_MINUTES} minutes. Drover does not test the permission.`,
+      );
   }
   return {
     causes: listCauses(servers.cause, byGroup, demands),
@@ -178,7 +176,7 @@ function maximumOf(
     ({ isCertain, since }) =>
       isCertain && secondsBetween(since, survey.at) >= WAITED_SECONDS.maximum,
   );
-  const holds = (isComplete && hasWaited) || faults.isReported("group-blocked", name, "maximum");
+  const holds = (isComplete && hasWaited) || faults.isReported("group-at-maximum", name);
   return holds ? { size: group.maxSize, jobs } : undefined;
 }
 

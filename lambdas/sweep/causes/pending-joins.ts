@@ -20,7 +20,7 @@ export type FailedJoin = PendingJoin & { readonly why: string };
 
 /**
  * Follows new instances until they have joined or failed, with or without a launch hook and healing.
- * @param areServersAway excuses the joins that are under way.
+ * @param areServersAway restarts the timers of the joins that are under way.
  * @returns the state for the next sweep, and the joins that have failed since the last.
  */
 export async function trackJoins(
@@ -42,7 +42,10 @@ export async function trackJoins(
     all.slice(0, MAX_PER_GROUP),
   );
   if (areServersAway)
-    return { pending: pending.map((each) => ({ ...each, since: undefined })), failed };
+    return {
+      pending: pending.map((each) => ({ ...each, since: each.since && at, hasMetOutage: true })),
+      failed,
+    };
 
   const open = [...known.values()].filter(
     (each) => each.since && !isWorking(survey, each.instanceId),
@@ -60,7 +63,8 @@ export async function trackJoins(
       known.set(join.instanceId, { ...join, since: at });
       continue;
     }
-    const why = whyGivenUp(record) ?? (pending.includes(join) && whyOverdue(join, record, survey));
+    const why =
+      whyGivenUp(join, record) ?? (pending.includes(join) && whyOverdue(join, record, survey));
     if (why) failed.push({ ...join, why });
   }
   return { pending: pending.map((each) => known.get(each.instanceId) ?? each), failed };
@@ -80,8 +84,11 @@ function isHeldUp(record: NodeRecord | undefined, { config }: Survey): boolean {
   return hasOtherCause || lacksIntroduction || record.waiting?.code === CODES.failedCall;
 }
 
-function whyGivenUp(record: NodeRecord | undefined): string | undefined {
-  return record && statusOf(record).whyNotJoined;
+function whyGivenUp(
+  { hasMetOutage }: PendingJoin,
+  record: NodeRecord | undefined,
+): string | undefined {
+  return record && !hasMetOutage ? statusOf(record).whyNotJoined : undefined;
 }
 
 function whyOverdue(
