@@ -152,7 +152,8 @@ describe("the manual and the messages use the field's terms", () => {
   ].map((text) => text.replaceAll(/\$\{[^}]*\}/g, "X").replaceAll(/\s+/g, " "));
 
   it.each([
-    ["replacement", /\bsuccessors?\b/],
+    // A released key of `--json` keeps its name.
+    ["replacement", /(?<!nodes\[\]\.)\bsuccessors?\b/],
     ["replica", /\b(one|last|single|second|only) copy\b|\bcop(y|ies) of (a|the) service/],
     ["capacity", /\b(no|enough|for|has|lacks|makes?) room\b/],
     ["placement", /\b(for a|finds? no|found no) place\b/],
