@@ -100,7 +100,7 @@ export function createTablePorts(
 }
 
 const IndexEntry = NodeItem.pick({ nodeId: true });
-const SweepScalings = SweepMemory.pick({ failedScalings: true });
+const SweepScalings = SweepMemory.pick({ failedScalings: true, failedJoins: true });
 
 /** Separate from `GroupSizes`, since only scale-pools has the permission to suspend a process. */
 export function createSuspendProcess(client: AutoScalingClient): ScalePorts["suspendProcess"] {
