@@ -50,6 +50,10 @@ export async function printSummary(
           .flatMap((found) => checkSettings(group, config, found)),
       )),
     ],
+    "replace a node on which tasks crash or fail their checks": [
+      ...healing,
+      "set heal.probeJob for each group: drover docs heal probe-a-node",
+    ],
     "stop an instance refresh to a bad image": await faults(async (group) => {
       const hooks = await describeHooks(autoScaling, group.name);
       return hooks.some(({ name }) => name === HOOKS.launch)
