@@ -33,12 +33,20 @@ export class AttachedCluster extends inSeason(ModelCluster) {
     putCredentials(this, this.config);
     createNotificationTopic(this.aws, this.config);
     giveConsulAgentsTokens({ cluster: this });
+    // Nomad fingerprints the Consul agent on its host, and `drover init` reads that.
+    const fingerprint = this.config.consul && { "consul.version": "1.17.0" };
+    const startClient = this.nomad.startClient.bind(this.nomad);
+    this.nomad.startClient = (input = {}, log = undefined) =>
+      startClient({ ...input, attributes: { ...input.attributes, ...fingerprint } }, log);
   }
 
-  /** Creates the groups. Each Wednesday night, Terraform replaces those that the file selects by a prefix. */
-  async deploy(): Promise<void> {
+  /**
+   * Creates the groups. Each Wednesday night, Terraform replaces those that the file selects by a prefix.
+   * @param hooks of the first groups. Before `drover init` they have none.
+   */
+  async deploy(hooks = [TERMINATE_HOOK]): Promise<void> {
     for (const pool of this.pools) {
-      this.#create(pool, [TERMINATE_HOOK]);
+      this.#create(pool, hooks);
       const { probeJob } = pool.entry.heal;
       if (probeJob) this.nomad.state.namespaces.add(probeJob.namespace);
       if (probeJob)
@@ -61,7 +69,7 @@ export class AttachedCluster extends inSeason(ModelCluster) {
 
   #create(pool, hooks) {
     const { entry, nodePool } = pool;
-    const name = entry.prefix ? `${entry.prefix}v${++this.#version}` : entry.name;
+    const name = entry.prefix ? `${entry.prefix}1.${++this.#version}` : entry.name;
     this.machines.setImage(name, {
       ...{ ...AS_FOUND.image, isNamedAfterHost: true, consul: Boolean(this.config.consul) },
       ...{

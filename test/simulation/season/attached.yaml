@@ -1,32 +1,79 @@
-# A team's own cluster for the season: Terraform versions the name of the first group, and no agent is named after its instance.
+# Written by drover init. "drover docs configuration" describes every field.
+# mode: observe changes nothing, and "drover outcomes --since 7d" lists what Drover would have done.
+# Set it to act, and deploy again, to have nodes drained.
+# heal.enabled: true has the agents of unhealthy nodes restarted, and the nodes replaced.
 name: shop
+mode: act
 account: "111111111111"
 region: eu-central-1
 vpc:
-  id: vpc-0a1b2c3d4e5f60718
-  availabilityZones: [eu-central-1a]
-  privateSubnetIds: [subnet-0a1b2c3d4e5f60718]
+  id: vpc-00000000
   cidr: 10.0.0.0/16
+  availabilityZones:
+    - eu-central-1a
+    - eu-central-1b
+    - eu-central-1c
+  privateSubnetIds:
+    - subnet-00000000
+    - subnet-00000001
+    - subnet-00000002
+  serverSecurityGroupIds: []
 nomad:
-  address: http://10.0.0.10:4646
+  address: http://nomad.shop.test:4646
   tokenSecret: drover/nomad-token
-consul:
-  address: http://10.0.0.10:8500
-  tokenSecret: drover/consul-token
+nodeNames: host-name
 groups:
   - prefix: clients-
     keepTerminateHook: true
-    terminateHooks: [drover-terminate]
-    launchHooks: [drover-launch]
-    disruption: { singleReplica: auto, finalSnapshot: { keepDays: 14 } }
-    heal: { probeJob: { id: node-probe } }
+    terminateHooks:
+      - drover-terminate
+    launchHooks:
+      - drover-launch
+    join:
+      nodePool: default
+    heal:
+      probeJob: { id: node-probe }
+      enabled: true
+    disruption:
+      # In a voluntary drain of a node, a service with one replica gets a second one first if its job
+      # deploys with a canary. Any other is restarted on another node, and is down meanwhile. With "block" it
+      # keeps its node instead. So do host paths and host volumes, until a rule gives their data up; a restart begins
+      # with an empty allocation folder. Before an instance with such data ends, Drover takes EBS snapshots of it,
+      # which are charged by size: "drover docs local-data".
+      singleReplica: auto
+      finalSnapshot:
+        keepDays: 14
   - name: build
     keepTerminateHook: true
-    terminateHooks: [drover-terminate]
-    launchHooks: [drover-launch]
-    join: { nodePool: build }
+    terminateHooks:
+      - drover-terminate
+    launchHooks:
+      - drover-launch
+    join:
+      nodePool: build
+    heal:
+      probeJob: { id: node-probe }
+      enabled: true
+    disruption:
+      # In a voluntary drain of a node, a service with one replica gets a second one first if its job
+      # deploys with a canary. Any other is restarted on another node, and is down meanwhile. With "block" it
+      # keeps its node instead. So do host paths and host volumes, until a rule gives their data up; a restart begins
+      # with an empty allocation folder. Before an instance with such data ends, Drover takes EBS snapshots of it,
+      # which are charged by size: "drover docs local-data".
+      singleReplica: auto
+      finalSnapshot:
+        keepDays: 14
 rotate: {}
 runbooks:
-  principals: ["arn:aws:iam::111111111111:role/operators"]
+  principals:
+    - arn:aws:iam::111111111111:role/operators
+replay:
+  principals:
+    - arn:aws:iam::111111111111:role/operators
 alarms:
-  emails: [operations@shop.test]
+  emails:
+    - operations@shop.test
+  okEmails: false
+consul:
+  address: http://consul.shop.test:8500
+  tokenSecret: drover/consul-token
