@@ -164,15 +164,15 @@ outsideGate(() => {
 
   it("a join whose time an outage of the servers has used up does not count", async () => {
     const stage = await withWiki();
-    failLaunches(stage, 1);
+    stage.setImage(NO_NOMAD);
     lose(stage);
     await stage.pass(4);
     stage.world.servers.unreachable.add(stage.world.leader);
     await stage.pass(7);
     stage.world.servers.unreachable.clear();
-    await stage.pass(20);
-    expect(stage.nomad.serving("wiki")).toHaveLength(1);
+    await stage.pass(9);
     expect(stage.hasCounted(METRICS.launchesFailing)).toBe(false);
+    expect((await stage.mailsWithin(10)).join()).toContain("1 new machine of shop-default did not");
   });
 
   it("shrinking keeps an empty machine of the former image while joins fail", async () => {
@@ -186,7 +186,8 @@ outsideGate(() => {
     scale(3);
     await pass(13);
     scale(1);
-    await pass(45);
+    world.aws.autoScaling.terminateInstance([...group.members.keys()].at(-1), true);
+    await pass(25);
     expect([old.length, world.serving()]).toEqual([2, old]);
   });
 

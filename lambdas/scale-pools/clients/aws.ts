@@ -38,7 +38,7 @@ export function createTablePorts(
   "record" | "journal" | "readOperations" | "failedScalings" | "failingGroups" | "rolling"
 > {
   const { table } = options;
-  const readSweep = createSharedItems(client, table, SweepScalings, "the sweep's item");
+  const readSweep = createSharedItems(client, table, SweepFailures, "the sweep's item");
 
   async function query(key: string, value: string, IndexName?: string): Promise<Raw[]> {
     const items: Raw[] = [];
@@ -100,7 +100,7 @@ export function createTablePorts(
 }
 
 const IndexEntry = NodeItem.pick({ nodeId: true });
-const SweepScalings = SweepMemory.pick({ failedScalings: true, failedJoins: true });
+const SweepFailures = SweepMemory.pick({ failedScalings: true, failedJoins: true });
 
 /** Separate from `GroupSizes`, since only scale-pools has the permission to suspend a process. */
 export function createSuspendProcess(client: AutoScalingClient): ScalePorts["suspendProcess"] {
