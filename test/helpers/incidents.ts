@@ -33,7 +33,13 @@ export async function attached(settings = {}, policies = {}): Promise<Stage> {
   return {
     ...handlesOf(world, world.groupOf("clients"), 4_000),
     setImage: (image) =>
-      world.machines.setImage("clients", { ...AS_FOUND.image, consul: true, resources, ...image }),
+      world.machines.setImage("clients", {
+        ...AS_FOUND.image,
+        consul: true,
+        isNamedAfterHost: true,
+        resources,
+        ...image,
+      }),
     hasCounted: (metric) => counted.has(metric),
   };
 }

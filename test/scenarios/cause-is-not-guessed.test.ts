@@ -138,6 +138,15 @@ outsideGate(() => {
     expect(await mailsWithin(3)).toEqual(matching(/no longer keeps a job waiting/));
   });
 
+  it("a maximum does not explain a shortage", async () => {
+    const stage = await attached();
+    for (const id of ["a", "b", "c", "wiki"]) stage.run(id);
+    expect((await stage.mailsWithin(20))[0]).toContain("maximum of 3");
+    stage.group.suspended.add("Launch");
+    lose(stage);
+    expect((await stage.mailsWithin(25)).join()).toContain("suspended processes");
+  });
+
   it("a lack of capacity is news after another reason for the same shortage", async () => {
     const stage = await attached();
     const { aws, group, mailsWithin } = stage;

@@ -70,8 +70,9 @@ export const FINDINGS = [
   "rule-breaker-open",
   /** Nomad, Consul or Vault does not answer, is sealed, or has no leader. */
   "servers-unusable",
-  /** AWS denies an action on a group, or the group's maximum size keeps a job waiting. */
+  /** AWS denies an action that an operation on a group needs. */
   "group-blocked",
+  /** The maximum size of a group keeps a job waiting. */
   "group-at-maximum",
   /** These name a subject of the sweep's alarm with the same name. */
   "group-short",

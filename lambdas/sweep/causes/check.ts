@@ -94,7 +94,8 @@ export async function checkCauses(
       const suspected = launches.undecided.has(name)
         ? { finding: "launches-failing", subject: name }
         : undefined;
-      const [cause] = causes;
+      // The desired capacity never exceeds the maximum, so a maximum explains no shortage.
+      const cause = causes.find(({ finding }) => finding !== "group-at-maximum");
       const { why = "For the steps:", command = "drover docs alarms group-short" } = cause ?? {};
       faults.add({
         ...about,

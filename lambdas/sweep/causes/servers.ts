@@ -90,7 +90,7 @@ const REPAIRS = {
   },
   "no-answer": {
     advice:
-      "Check the security groups and routes between Drover's functions and the servers, and that the agents run. To see which requests fail:",
+      "Check the security groups and routes between Drover's functions and the servers, and that the agents run and are not overloaded. To see which requests fail:",
     command: "drover doctor",
   },
 } as const;
