@@ -383,7 +383,7 @@ describe("scale-pools", () => {
     expect(list.services).toMatchObject([{ jobId: "web", healthy: 2, drain: "migrate" }]);
     world.cluster.nomad.faults.set("no-leader");
     await world.clock.advance(60);
-    expect(stored()).toMatchObject({ list, failure: expect.stringContaining("No cluster leader") });
+    expect(stored()).toMatchObject({ list, failure: expect.stringContaining("no answer") });
     world.cluster.nomad.faults.clear();
     await world.clock.advance(60);
     expect(stored().failure).toBeUndefined();

@@ -35,7 +35,7 @@ it("one notification names the job, and its command ends the alarm", async () =>
     await until(async () => (await get("/deployment"))?.Status === status);
   };
   const messages = () =>
-    [...stack.slack.messages.values()].filter(({ lines }) => lines[0].startsWith("web:"));
+    [...stack.slack.messages.values()].filter(({ lines }) => lines[0].includes("] web:"));
   /** Whether the next whole sweep counts a service as down. */
   const isAlarmOn = async () => {
     counted.length = 0;
@@ -67,7 +67,7 @@ it("one notification names the job, and its command ends the alarm", async () =>
       NOMAD_ADDR: nomad.address,
       NOMAD_TOKEN: nomad.managementToken,
     };
-    await promisify(execFile)("sh", ["-c", lines.at(-1)], { env });
+    await promisify(execFile)("sh", ["-c", lines.at(-2)], { env });
     expect(await running()).toBe(3);
     await until(async () => !(await isAlarmOn()));
     expect(messages()).toMatchObject([{ changes: 0 }]);
