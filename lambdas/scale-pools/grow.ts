@@ -134,13 +134,14 @@ function planJob(
   }
   const isManaged = ofPool.some(({ nodeGroup }) => nodeGroup.config.capacity);
   const fits = isManaged && place(demand, 1, [...present.hosts], present.otherNodes) > 0;
-  job.fitsSince = fits && evaluation ? (job.fitsSince ?? survey.now) : undefined;
+  job.fitsSince = fits ? (job.fitsSince ?? survey.now) : undefined;
   // The job has seemed to fit on an existing node for some time, and Nomad still has not placed it.
   const isUnexplained =
+    evaluation !== undefined &&
     secondsBetween(job.fitsSince ?? survey.now, survey.now) >=
-    (hasCsiVolumes(group) || group.hasOtherResources
-      ? PLUGIN_PLACEMENT_SECONDS
-      : PLACEMENT_SECONDS);
+      (hasCsiVolumes(group) || group.hasOtherResources
+        ? PLUGIN_PLACEMENT_SECONDS
+        : PLACEMENT_SECONDS);
   for (const { nodeGroup } of ofPool) {
     const isOnTrial = job.tried.includes(nodeGroup.name) && !job.refusedBy.includes(nodeGroup.name);
     if (!isOnTrial || !newNodesDoNotHelp(nodeGroup, demand, survey, isUnexplained)) continue;

@@ -77,8 +77,9 @@ export class Faults {
     this.#ends.set(keyOf(fault), how);
   }
 
-  isReported(finding: FaultFinding, subject: string): boolean {
-    return this.#reported.has(keyOf({ finding, subject }));
+  isReported(finding: FaultFinding, subject: string, code?: string): boolean {
+    const reported = this.#reported.get(keyOf({ finding, subject }));
+    return reported !== undefined && (!code || reported.code === code);
   }
 
   /** Reports the faults that have begun, have another code, or have outlived their cause. The next call repeats a report that fails. */

@@ -13,6 +13,8 @@ import { isWorking, type Survey } from "./survey.ts";
 const LAUNCH_SECONDS = 300;
 /** Auto Scaling replaces an abandoned instance within this time, and lists that instance as a failed launch too. */
 const RELAUNCH_SECONDS = 180;
+/** Drover withdraws its request for a node when Nomad's deployment times out, and repeats that request within this time. */
+const WITHDRAWN_SECONDS = 900;
 
 /** A shortage that has to be reported. */
 interface Shortage {
@@ -60,6 +62,17 @@ async function checkGroup(
   // An instance that has failed to join can go into service. That does not end a shortage.
   const unproven = isReported ? Math.max(0, unusable - (known?.unusable ?? unusable)) : 0;
   if (serving - unproven >= withoutStandby(config, group, desired)) {
+    const isStillNeeded =
+      known &&
+      isAwaited &&
+      faults.isReported("group-short", group, "not-launched") &&
+      serving <= known.serving;
+    const { withdrawnAt = now } = known ?? {};
+    if (isStillNeeded && secondsBetween(withdrawnAt, now) < WITHDRAWN_SECONDS) {
+      const why = `EC2 has launched no instance for ${group}. Its desired capacity was lowered to ${desired}, and a job still waits.`;
+      shortages.set(group, { why, isNotLaunched: true });
+      return { ...known, since: now, withdrawnAt };
+    }
     faults.explainEnd(
       { finding: "group-short", subject: group },
       `It has ${serving} in service, and its desired capacity is now ${desired}.`,
@@ -70,7 +83,7 @@ async function checkGroup(
   if (!known || (serving > known.serving && !isReported))
     return { ...known, group, serving, unusable, since: now };
   const unlaunchedSince = launched < desired ? (known.unlaunchedSince ?? now) : undefined;
-  const short = { ...known, serving, unlaunchedSince };
+  const short = { ...known, serving, unlaunchedSince, withdrawnAt: undefined };
   const toleratedSeconds = policiesOf(config, group).join.timeoutSeconds + LAUNCH_SECONDS;
   const isOverdue = secondsBetween(known.since, now) >= toleratedSeconds;
   const lacksInstances = secondsBetween(unlaunchedSince ?? now, now) >= RELAUNCH_SECONDS;

@@ -138,6 +138,30 @@ outsideGate(() => {
     expect(await mailsWithin(3)).toEqual(matching(/no longer keeps a job waiting/));
   });
 
+  it("a lack of capacity is reported once, although Nomad's deployment fails meanwhile", async () => {
+    const { aws, nomad, group, mailsWithin } = await withWiki();
+    aws.autoScaling.setLacksCapacity(group.name);
+    nomad.scaleJob(nomad.serving("wiki")[0].job, 2);
+    expect(await mailsWithin(70)).toEqual(
+      matching(/sufficient capacity/, /short of replicas.*sufficient capacity/s),
+    );
+    aws.autoScaling.setLacksCapacity(group.name, false);
+    expect(await mailsWithin(30)).toEqual(matching(/no longer below/, /the outage is over/));
+  });
+
+  it("a shortage ends when its owner has lowered the desired capacity for good", async () => {
+    const stage = await attached();
+    const { aws, group, run, mailsWithin } = stage;
+    for (const id of ["a", "b", "c"]) run(id);
+    await stage.pass(2);
+    aws.autoScaling.setLacksCapacity(group.name);
+    lose(stage);
+    expect((await mailsWithin(20))[0]).toContain("sufficient capacity");
+    group.minSize = 2;
+    aws.autoScaling.setDesiredCapacity(group.name, 2);
+    expect(await mailsWithin(18)).toEqual(matching(/desired capacity is now 2/));
+  });
+
   it("a maximum does not explain a shortage", async () => {
     const stage = await attached();
     for (const id of ["a", "b", "c", "wiki"]) stage.run(id);

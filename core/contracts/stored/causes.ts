@@ -22,8 +22,11 @@ export type Cause = z.output<typeof Cause>;
 export const QuotedCause = Cause.pick({ finding: true, subject: true }).extend({ seenAt: Instant });
 export type QuotedCause = z.output<typeof QuotedCause>;
 
-/** A symptom that outlives its cause by this long is reported again, with its own advice. */
-export const OUTLIVED_SECONDS = 300;
+/**
+ * A symptom that outlives its cause by this long is reported again, with its own advice. The sweep's retry of a failed scaling
+ * alone can take five minutes.
+ */
+export const OUTLIVED_SECONDS = 480;
 
 /** Since when the servers can't be used, and since when for the present reason. */
 export const ServersOutage = z.object({ since: Instant, code: z.string(), codeSince: Instant });

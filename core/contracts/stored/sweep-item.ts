@@ -25,6 +25,8 @@ const ShortGroup = z.object({
   unusable: z.number().optional(),
   /** Since when it has had too few instances, in service or not. */
   unlaunchedSince: Instant.optional(),
+  /** When the desired capacity was lowered, although a job still waits for the missing instance. */
+  withdrawnAt: Instant.optional(),
   /** Identifies the cause that was last written to the history. */
   cause: z.string().optional(),
 });

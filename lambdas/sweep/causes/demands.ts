@@ -20,10 +20,12 @@ export function demandsOf(
   const rows = new Map(list?.services.map((row) => [rowKey(row), row]));
   const lasting = before.filter((each) => rows.get(rowKey(each))?.repair?.needsNode);
   const demands = new Map(lasting.map((each) => [rowKey(each), each]));
-  for (const { namespace, jobId, taskGroup, since, nodeHelps, helpedBy = [] } of capacity.jobs) {
+  for (const { namespace, jobId, taskGroup, since, helpedBy = [], ...job } of capacity.jobs) {
     const ref = { namespace, jobId, group: taskGroup };
     const began = earlier(since, demands.get(rowKey(ref))?.since ?? since);
-    demands.set(rowKey(ref), { ...ref, since: began, helpedBy, isCertain: nodeHelps === "yes" });
+    // A failed scaling that fits on a node only waits for its retry.
+    const isCertain = job.nodeHelps === "yes" && !job.fitsSince;
+    demands.set(rowKey(ref), { ...ref, since: began, helpedBy, isCertain });
   }
   return [...demands.values()]
     .filter((each) => each.helpedBy.length > 0 && !rows.get(rowKey(each))?.mayBeDown)
