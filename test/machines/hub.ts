@@ -33,7 +33,7 @@ import { type Answer, answerApi, answerInstance } from "./aws/services.ts";
 import { startSite } from "./aws/site.ts";
 import { createVolumes, deployRestore, withRestoredVolume } from "./aws/volumes.ts";
 import { versionsUnderTest } from "./differences.ts";
-import { cutPower, runHost, runOn } from "./hosts/hosts.ts";
+import { cutPower, eraseDisk, runHost, runOn } from "./hosts/hosts.ts";
 import { CONFIG_FILE, FOLDER, HUB, IS_SITE, STORY } from "./settings.ts";
 
 const config = readConfigFile(CONFIG_FILE);
@@ -187,13 +187,15 @@ async function redeploy(): Promise<void> {
 
 /** A launch boots a host, a termination cuts its power, and Run Command runs the synthesized document on it. */
 function connectHosts(): void {
+  const poweredOff = new Map<string, Promise<void>>();
   aws.ec2.onStateChange((instance) => {
     const { id, state, tags, privateIpAddress } = instance;
     const group = tags[GROUP_TAG] ?? "";
     console.log(new Date(), id, group, privateIpAddress, state);
     if (state === "running" && broken !== "boot")
-      void runHost(aws, instance, withRestoredVolume(userDataOf(group)));
+      poweredOff.set(id, runHost(aws, instance, withRestoredVolume(userDataOf(group))));
     if (state === "shutting-down") void endHost(id);
+    if (state === "terminated") void poweredOff.get(id)?.then(() => eraseDisk(id));
   });
   aws.runCommand.execute = ({ instanceId, documentName, parameters }) => {
     if (documentName === "AWS-RunShellScript")

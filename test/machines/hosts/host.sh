@@ -5,6 +5,7 @@
 #   host.sh FOLDER boot DISK ADDRESS LOGS   runs the host; ends with 133 when that wants to reboot
 #   host.sh FOLDER run COMMAND...           runs a command on it
 #   host.sh FOLDER cut                      takes its power away
+#   host.sh FOLDER erase                    frees the disk space of a host that will not boot again
 #   host.sh FOLDER share COMMAND...         runs a command outside, with a host's share of the processor
 set -euo pipefail
 home=$1
@@ -16,6 +17,12 @@ format() {
   mkfs.ext4 -q -m 0 -O ^has_journal -E nodiscard,lazy_itable_init=1 "$home.img"
   mkdir -p "$home"
   mount -o loop,noinit_itable,nobarrier "$home.img" "$home"
+}
+
+# Unmounting would free nothing, since the mount namespaces of later hosts keep the file system mounted.
+erase() {
+  rm -rf --one-file-system "${home:?}"/{disk,docker,work}
+  fstrim "$home"
 }
 
 boot() {

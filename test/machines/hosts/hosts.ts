@@ -28,6 +28,12 @@ export async function cutPower(id: string): Promise<void> {
   await control(id, "cut");
 }
 
+/** Frees the disk space of a host that is off and terminated. */
+export async function eraseDisk(id: string): Promise<void> {
+  const { exitStatus, output } = await control(id, "erase");
+  if (exitStatus !== 0) console.error(`could not erase the disk of ${id}: ${output}`);
+}
+
 function control(id: string, ...args: string[]) {
   return new Promise<{ exitStatus: number; output: string }>((resolve) => {
     execFile(HOST_SCRIPT, [join(FOLDER, id), ...args], (error, stdout, stderr) =>
