@@ -63,7 +63,7 @@ async function checkGroup(
   const unproven = isReported ? Math.max(0, unusable - (known?.unusable ?? unusable)) : 0;
   if (serving - unproven >= withoutStandby(config, group, desired)) {
     const isStillNeeded =
-      known &&
+      known?.unlaunchedSince &&
       isAwaited &&
       faults.isReported("group-short", group, "not-launched") &&
       serving <= known.serving;

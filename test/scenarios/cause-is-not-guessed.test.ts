@@ -162,6 +162,18 @@ outsideGate(() => {
     expect(await mailsWithin(18)).toEqual(matching(/desired capacity is now 2/));
   });
 
+  it("a shortage ends when the missing node has joined, although a job still waits", async () => {
+    const stage = await attached();
+    const { aws, group, run, mailsWithin } = stage;
+    for (const id of ["a", "b", "c", "wiki"]) run(id);
+    await stage.pass(2);
+    aws.autoScaling.setLacksCapacity(group.name);
+    lose(stage);
+    expect((await mailsWithin(20)).join()).toContain("sufficient capacity");
+    aws.autoScaling.setLacksCapacity(group.name, false);
+    expect((await mailsWithin(8)).join()).toContain("It has 3 in service");
+  });
+
   it("a maximum does not explain a shortage", async () => {
     const stage = await attached();
     for (const id of ["a", "b", "c", "wiki"]) stage.run(id);
