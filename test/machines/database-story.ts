@@ -141,7 +141,8 @@ stepUnderOrders(
     expect(await run("drover", "status")).not.toContain("Kept volume");
     expect(await allocationOf("database")).toMatchObject({ ID, TaskStates });
     expect(await postmaster()).toBe(before);
-    await on(id, `rm ${ORDERS}/ballast`);
+    // A later step shuts XFS down, which would undo an unwritten removal.
+    await on(id, `rm ${ORDERS}/ballast; sync --file-system ${ORDERS}`);
   },
 );
 
