@@ -2,7 +2,12 @@
 
 import { describe, expect, it } from "vitest";
 import { METRICS } from "../../core/contracts/names.ts";
-import { groupPartition, TRIALS_SORT_KEY } from "../../core/contracts/stored/table.ts";
+import {
+  groupPartition,
+  NODE_RECORD_SORT_KEY,
+  nodePartition,
+  TRIALS_SORT_KEY,
+} from "../../core/contracts/stored/table.ts";
 import { gateRow, outsideGate } from "../helpers/gate.ts";
 import { attached, NO_NOMAD } from "../helpers/incidents.ts";
 import { LAUNCH_HOOK } from "../helpers/launches.ts";
@@ -101,11 +106,17 @@ outsideGate(() => {
   });
 
   it("a cut that outlasts healing's operations costs no second host", async () => {
-    const { hosts, cutOff, ended, pass } = await pool(3, false, {
+    const { world, group, hosts, cutOff, ended, pass } = await pool(3, false, {
       events: { patienceSeconds: 1_800 },
     });
     await cutOff(hosts);
-    await pass(5 * 60);
+    await pass(80);
+    // The hosts' second operations are younger than the trial's replacement.
+    for (const id of hosts.filter((each) => group.members.has(each))) {
+      const { waiting } = world.table.get({ pk: nodePartition(id), sk: NODE_RECORD_SORT_KEY });
+      expect(waiting.detail).toContain("retries only that one");
+    }
+    await pass(220);
     expect(ended()).toHaveLength(1);
   });
 
@@ -129,6 +140,23 @@ outsideGate(() => {
     setImage();
     // The second trial may go to a restart of that instance.
     await pass(200);
+    expect(ended()).toEqual(hosts);
+  });
+
+  it("nor does a bad replacement that holds local data", async () => {
+    const { world, nomad, group, hosts, setImage, ended, pass } = await pool(3);
+    setImage({ failure: { kind: "no-consul" } });
+    for (const id of hosts) await world.breakAgent(id, "consul");
+    await pass(60);
+    const [replacement] = [...group.members.keys()].filter((id) => !hosts.includes(id));
+    nomad.registerJob({
+      id: "notes",
+      disk: { sticky: true },
+      onlyNodeId: world.nodeId(replacement),
+    });
+    setImage();
+    await pass(200);
+    expect(nomad.serving("notes")).toMatchObject([{ nodeId: world.nodeId(replacement) }]);
     expect(ended()).toEqual(hosts);
   });
 
