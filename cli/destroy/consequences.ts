@@ -28,7 +28,7 @@ export function consequences({
   ].filter(Boolean);
   return [
     "Your running nodes keep their jobs. Drains in progress are not awaited, and cordoned nodes stay ineligible.",
-    ...(losses.length > 0 ? [`Its jobs lose ${losses.join(", ")}.`] : []),
+    ...(losses.length > 0 ? [`Your jobs lose ${losses.join(", ")}.`] : []),
     ...(introduction
       ? [
           "Change your image first: with the join script (user-data.sh, drover-join), new instances will never start Nomad.",
