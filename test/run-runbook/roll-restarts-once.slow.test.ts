@@ -52,8 +52,13 @@ outsideGate(() => {
     world.cluster.releaseImage(GROUP, {});
     const id = world.ask("Roll Group", { group: GROUP });
     await world.until(() => world.running().some(({ migrate }) => migrate));
-    nomad.setJobFault("web", { how: "driver" });
-    if (isKept) nomad.failAllocation(world.running(world.instances[1]).at(-1));
+    if (isKept) {
+      nomad.setJobFault("web", { how: "driver" });
+      nomad.failAllocation(world.running(world.instances[1]).at(-1));
+    } else {
+      const { id: nodeId } = [...nomad.state.nodes.values()].at(-1);
+      nomad.setFault(nodeId, { how: "driver", jobs: ["web"] });
+    }
     expect((await world.ended(id))?.outcome).toBe("stopped");
     const moves = nomad.state.ofJob("default/wiki").filter(({ migrate }) => migrate);
     expect(moves).toHaveLength(isKept ? 1 : 2);
