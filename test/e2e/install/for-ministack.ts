@@ -20,7 +20,17 @@ export async function adaptAssembly(assembly: string) {
   return types;
 }
 
-/** Code for Node's `--import`, which does the same for the assemblies that `drover` keeps to itself. */
-export const ADAPT_TEMPORARY_ASSEMBLIES = `const assembly = process.env.CDK_OUTDIR;
-  if (assembly?.endsWith(".out") && process.argv[1].endsWith("app.mjs"))
-    process.once("beforeExit", async () => (await import(${JSON.stringify(import.meta.url)})).adaptAssembly(assembly));`;
+const ADAPT_ARGUMENT = `import(${JSON.stringify(import.meta.url)}).then((module) => module.adaptAssembly(process.argv[1]))`;
+
+/**
+ * Code for Node's `--import`, which does the same for the assemblies that `drover` keeps to itself. A plan synthesizes in the
+ * command's own process, so the templates are adapted synchronously, as soon as the CDK has written the manifest.
+ */
+export const ADAPT_TEMPORARY_ASSEMBLIES = `import fs from "node:fs";
+  import { execFileSync } from "node:child_process";
+  const { writeFileSync } = fs;
+  fs.writeFileSync = (file, ...rest) => {
+    writeFileSync(file, ...rest);
+    const [, assembly] = /^(.+[.]out).manifest[.]json$/.exec(file) ?? [];
+    if (assembly) execFileSync(process.execPath, ["--eval", ${JSON.stringify(ADAPT_ARGUMENT)}, assembly]);
+  };`;

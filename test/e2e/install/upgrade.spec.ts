@@ -36,6 +36,7 @@ const WRITING_TESTS = {
   "scenarios/cause-of-ten-incidents": "a bad image, created",
   "scenarios/shared-node-id": "both instances are a problem",
   "scenarios/zone-returns": "a suspension that Drover finds",
+  "run-runbook/roll-good-image": "its registry is away for a minute as it moves",
   "servers/protection": "an owner's protection stays",
   "sweep/groups-and-hooks": "while it lacks its terminate hook",
 };
@@ -50,6 +51,7 @@ const WRITTEN_FIELDS = [
   "failedJoins",
   "sharedNodes",
   "zoneRebalancingSuspendedAt",
+  "isRetried",
   "isReleased",
   "groupsWithoutHook",
 ];
