@@ -107,17 +107,22 @@ export const UNTIDY: Readonly<Record<string, (world: World) => void>> = {
   },
 };
 
-/** Calls `act` when a roll first moves a replica of the job. */
+/**
+ * Calls `act` when a roll first moves a replica of the job. Overlapping rolls count as one: otherwise the start of another pool's
+ * roll would aim the fault at the replica's second try, and a failure at both tries is how a bad image shows.
+ */
 function onMoved(world: World, job: string, act: (replacement: ModelAllocation) => unknown): void {
   const rolls = new Set<string>();
+  let hasActed = false;
   world.aws.eventBridge.onEvent((event) => {
     const { run, runbook, outcome } = RunEvent.safeParse(event).data?.detail ?? {};
     if (runbook === "Roll Group" && outcome === "started") rolls.add(run);
     else rolls.delete(run);
+    if (rolls.size === 0) hasActed = false;
   });
   onPlaced(world, [job], (each) => {
-    if (rolls.size === 0 || !each.previous?.migrate) return;
-    rolls.clear();
+    if (hasActed || rolls.size === 0 || !each.previous?.migrate) return;
+    hasActed = true;
     act(each);
   });
 }
