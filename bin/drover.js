@@ -15,6 +15,10 @@ if (!program) {
   fail("npm has not built this package: pack or install it again with --ignore-scripts=false");
 }
 module.enableCompileCache();
+// The AWS SDK refuses a profile with MFA without awaiting its source profile, whose failure would then crash the command.
+process.on("unhandledRejection", (error) => {
+  if (error?.name !== "CredentialsProviderError") throw error;
+});
 const { runDrover } = await import(program);
 await runDrover(process.argv.slice(2));
 

@@ -163,12 +163,16 @@ describe("credentials", () => {
     await expect.poll(countPrompts).toBe(2);
   });
 
-  it.each(["status", "plan examples/small.yaml"])(
-    "of a profile with MFA name a way on in %s",
-    async (command) => {
-      const { variables } = profile(`${ROLE}\nmfa_serial = arn:aws:iam::123456789012:mfa/me`);
-      const { stderr } = await drover(command.split(" "), { ...world.environment, ...variables });
-      expect(stderr).toContain("aws configure export-credentials --profile work");
-    },
-  );
+  // Each command has its own process, since the SDK leaves the source profile's helper running.
+  it.each([
+    ["status", "works"],
+    ["status", "fails"],
+    ["plan examples/small.yaml", "works"],
+  ])("of a profile with MFA name a way on in %s, if its source %s", async (command, source) => {
+    const { variables } = profile(`${ROLE}\nmfa_serial = arn:aws:iam::123456789012:mfa/me`);
+    if (source === "fails") rmSync(join(variables.HOME, "helper"));
+    const { stderr } = await runCli(command.split(" "), { ...world.environment, ...variables });
+    expect(stderr).toContain("aws configure export-credentials --profile work");
+    expect(stderr).not.toContain("node_modules");
+  });
 });
