@@ -36,34 +36,38 @@ it.each(gateRow([1, 3]))(
 
 outsideGate(() => {
   it.each([
-    ["its job's replacements fail everywhere", true],
-    ["tasks fail on the new node", false],
-  ])("a roll that stops since %s keeps a moved single replica there: %s", async (_, isKept) => {
-    const world = await Runbooks.atWork(
-      {
-        group: { instances: 2, maxSize: 6, image: {}, hooks: [LAUNCH_HOOK, TERMINATE_HOOK] },
-        policies: { capacity: {}, disruption: { singleReplica: "restart" } },
-        config: WHOLE_CLUSTER,
-      },
-      { id: "wiki" },
-    );
-    const { nomad } = world.cluster;
-    await world.startWork({ id: "web", count: 4, check: true });
-    world.cluster.releaseImage(GROUP, {});
-    const id = world.ask("Roll Group", { group: GROUP });
-    await world.until(() => world.running().some(({ migrate }) => migrate));
-    if (isKept) {
-      nomad.setJobFault("web", { how: "driver" });
-      nomad.failAllocation(world.running(world.instances[1]).at(-1));
-    } else {
-      const { id: nodeId } = [...nomad.state.nodes.values()].at(-1);
-      nomad.setFault(nodeId, { how: "driver", jobs: ["web"] });
-    }
-    expect((await world.ended(id))?.outcome).toBe("stopped");
-    const moves = nomad.state.ofJob("default/wiki").filter(({ migrate }) => migrate);
-    expect(moves).toHaveLength(isKept ? 1 : 2);
-    expect(world.instances.includes(world.hostsOf("wiki")[0])).toBe(!isKept);
-  });
+    ["its job's replacements fail everywhere", true, false],
+    ["they do, and an old replica has failed too", true, true],
+    ["tasks fail on the new node", false, false],
+  ])(
+    "a roll that stops since %s keeps a moved single replica there: %s",
+    async (_, isKept, failsOld) => {
+      const world = await Runbooks.atWork(
+        {
+          group: { instances: 2, maxSize: 6, image: {}, hooks: [LAUNCH_HOOK, TERMINATE_HOOK] },
+          policies: { capacity: {}, disruption: { singleReplica: "restart" } },
+          config: WHOLE_CLUSTER,
+        },
+        { id: "wiki" },
+      );
+      const { nomad } = world.cluster;
+      await world.startWork({ id: "web", count: 4, check: true });
+      world.cluster.releaseImage(GROUP, {});
+      const id = world.ask("Roll Group", { group: GROUP });
+      await world.until(() => world.running().some(({ migrate }) => migrate));
+      if (isKept) {
+        nomad.setJobFault("web", { how: "driver" });
+        if (failsOld) nomad.failAllocation(world.running(world.instances[1]).at(-1));
+      } else {
+        const { id: nodeId } = [...nomad.state.nodes.values()].at(-1);
+        nomad.setFault(nodeId, { how: "driver", jobs: ["web"] });
+      }
+      expect((await world.ended(id))?.outcome).toBe("stopped");
+      const moves = nomad.state.ofJob("default/wiki").filter(({ migrate }) => migrate);
+      expect(moves).toHaveLength(isKept ? 1 : 2);
+      expect(world.instances.includes(world.hostsOf("wiki")[0])).toBe(!isKept);
+    },
+  );
 
   // One patching run should restart a service with one replica once. Nomad packs it onto another outdated node when the
   // trial's node is drained, so it is restarted again after the trial.
