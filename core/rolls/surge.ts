@@ -9,7 +9,13 @@ import { findGroup, groupOf } from "./group.ts";
 import { isRaisedBy, lowerMaximumTo } from "./maximum.ts";
 import { replacementsOf } from "./new-instances.ts";
 import type { Roll, RunResult } from "./roll.ts";
-import { ageOf, hasDrainedAny, inProgress, lacksCapacity } from "./window.ts";
+import {
+  ageOf,
+  hasDrainedAny,
+  inProgress,
+  lackedCapacityAtCheck,
+  lacksCapacity,
+} from "./window.ts";
 
 /**
  * A roll raises its group's size by the width of its window (the number of nodes that it replaces at a time), so that
@@ -82,7 +88,8 @@ const SCALE_OUT_SECONDS = 300;
  */
 export function awaitsScaleOut(node: RunNode, roll: Roll, moreSeconds = 0): boolean {
   const { runbook, known = [] } = roll.record;
-  if (runbook !== "Roll Group" || !lacksCapacity(node) || !scalesIn(roll)) return false;
+  // The added node uses the disruption budget from its registration until it has joined, so the drain may wait for that too.
+  if (runbook !== "Roll Group" || !lackedCapacityAtCheck(node) || !scalesIn(roll)) return false;
   if (ageOf(node, roll) >= SCALE_OUT_SECONDS + moreSeconds) return false;
   // These are the members from before the drain: the added node may have brought the group to its maximum.
   return known.length < (roll.read("size")?.maxSize ?? 0);

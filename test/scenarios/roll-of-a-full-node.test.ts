@@ -53,6 +53,19 @@ it.each(gateRow([30, 90, 200], 200))(
   },
 );
 
+it("a roll keeps its cordon while the second node has registered, but not joined yet", async () => {
+  const { world, old, roll, ended } = await deployed();
+  const failure = { kind: "consul-critical", recoversAfterSeconds: 70 };
+  world.setImage("default", { bootSeconds: 60, failure });
+  const targets = new Set();
+  world.nomad.onAllocationChange(
+    ({ clientStatus, nodeName }) => clientStatus === "pending" && targets.add(nodeName),
+  );
+  roll();
+  expect(await ended()).toEqual({ outcome: "done", restarts: 1, peak: 4, size: 2 });
+  expect(old.filter((id) => targets.has(id))).toEqual([]);
+});
+
 outsideGate(() => {
   it("Replace Nodes, which leaves the other node, uses it at once", async () => {
     const { world, full, ended } = await deployed();
