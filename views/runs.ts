@@ -1,7 +1,7 @@
 import { type RunItem, RunLine } from "../core/contracts/stored/run-item.ts";
 import { runProgress } from "../core/contracts/stored/run-progress.ts";
 import { CODES, PERSIST_BEFORE_ACTING, runPartition } from "../core/contracts/stored/table.ts";
-import { formatTime } from "../core/contracts/util/time.ts";
+import { formatTime, TIMINGS } from "../core/contracts/util/time.ts";
 import { type DryRunPlan, planOf } from "./dry-run-plan.ts";
 import { openJournal, type TableConnection } from "./sources/table.ts";
 
@@ -49,8 +49,11 @@ export async function readPlan(
   return planOf(run, await openJournal(connection, runPartition(run.id), RunLine)());
 }
 
-/** How long to wait for run-runbook to pick up a request, which normally takes seconds. */
-export const PICK_UP_SECONDS = 60;
+/**
+ * How long to wait for run-runbook to pick up a request, which normally takes seconds. If an invocation fails, SQS delivers the
+ * request again after the visibility timeout, so the wait includes that second invocation.
+ */
+export const PICK_UP_SECONDS = TIMINGS.visibilityTimeoutSeconds + TIMINGS.functionTimeoutSeconds;
 
 /** The error message after that timeout. */
 export const describeNotPickedUp = (id: string) =>

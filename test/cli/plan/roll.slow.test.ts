@@ -110,6 +110,16 @@ it("deploy --roll ends if run-runbook fails during a roll, and the next attempt 
   expectUpgraded(account);
 });
 
+it("a run is followed to its end although the first delivery of its request fails", async () => {
+  const account = await Account.deployed();
+  const { faults } = account.aws;
+  faults.breakDown("dynamodb:PutItem");
+  account.clock.in(20, () => faults.heal());
+  const flags = ["--instances", "all", "--reason", "a test", "--follow"];
+  expect(await account.drover("run", "roll-group", POOL, ...flags)).toMatchObject({ code: 0 });
+  expect(account.done).toContain("roll done");
+});
+
 it("no command waits for ever for functions that have died", async () => {
   const account = await beforeUpgrade();
   account.clock.in(0.5, () => void account.stop());
