@@ -77,7 +77,7 @@ describe("an instance that a scale-in takes", () => {
         { nodeId: LEAVING, group: "nomad-clients", waiting: { step: "wait until empty" } },
       ]);
 
-    const told = await wholeHistory(LEAVING);
+    const told = withoutWaitForDrainEnd(await wholeHistory(LEAVING));
     expect(told).toEqual([
       expect.stringContaining("the Nomad node is"),
       "marked the node ineligible",
@@ -103,6 +103,16 @@ describe("an instance that a scale-in takes", () => {
     expect(await inWork()).toEqual([]);
     await expectAllDone("drain-client");
   });
+
+  /** A pass can fall between the last migration and the end of Nomad's drain. That adds a wait, after which the former wait resumes. */
+  function withoutWaitForDrainEnd(lines: string[]): string[] {
+    const added = lines.indexOf(
+      "waits: nothing is left to migrate, but Nomad has not ended the drain",
+    );
+    if (added < 0) return lines;
+    const resumed = lines.indexOf("waits: allocations have not stopped yet", added);
+    return lines.filter((_, index) => index !== added && index !== resumed);
+  }
 });
 
 describe("an instance that EC2 takes back", () => {
