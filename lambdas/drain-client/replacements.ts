@@ -148,6 +148,26 @@ export async function follow(
   );
 }
 
+/**
+ * Measures the downtime of the single replicas that have left the node, without judging their replacements. A failed read
+ * does not delay the drain.
+ */
+export async function measureDowntime(
+  pass: Pass,
+  allocations: readonly Allocation[],
+): Promise<void> {
+  noteRestarts(pass, allocations);
+  const single = allocations.filter(
+    (each) =>
+      hasMoved(pass, each) &&
+      !pass.hasKeptData(each) &&
+      !isListed(pass, "settled", each) &&
+      (isRestarting(pass, each) || surgeOf(pass, each)),
+  );
+  const services = await orUnread(pass, readServices(pass, single, checksToFollow(pass)));
+  for (const service of services ?? []) measureGap(pass, service, single);
+}
+
 /** The replacements that have ended or are unhealthy by now. A forced drain has not waited for them. */
 export async function readLostReplacements(pass: Pass, node: NomadNode): Promise<Replacement[]> {
   const moved = (await readCurrent(pass, node)).filter(

@@ -7,6 +7,7 @@ import { Services } from "../helpers/services.ts";
 const AUTO = { policies: { disruption: { singleReplica: "auto" } } };
 const WIKI = { id: "wiki", check: true, warmUpSeconds: 12 };
 const DISK = { sticky: true, migrate: true, copySeconds: 30 };
+const SLOW_AGENT = { id: "agent", type: "system", killTimeoutSeconds: 90, stopTakesSeconds: 60 };
 
 /** Lets time pass until the first instance ends. @returns for how many seconds no replica of the job has served. */
 async function downtimeOf(world, jobId) {
@@ -38,6 +39,35 @@ describe("under the policy auto", () => {
       "done",
       expect.stringContaining(`down for ${restarts[0].gapSeconds} s`),
     ]);
+  });
+
+  it.each([
+    ["a voluntary drain", (world) => world.askFor("Replace")],
+    ["a retirement", (world) => world.retireIn(800)],
+  ])("the downtime in %s ends before a slow system job has stopped", async (_, begin) => {
+    const world = await Services.atWork(AUTO, WIKI);
+    await world.startWork(SLOW_AGENT);
+    begin(world);
+    const down = await downtimeOf(world, "wiki");
+    await world.finished();
+    const [{ gapSeconds }] = world.ports.told[0].restarts;
+    expect(down).toBeGreaterThanOrEqual(12);
+    expect(gapSeconds - down).toBeGreaterThanOrEqual(0);
+    expect(gapSeconds - down).toBeLessThanOrEqual(3);
+  });
+
+  it("a drain goes on watching its system jobs while the restarted job can't be read", async () => {
+    const failing = (carryOut, _args, name) =>
+      name === "nomad.copies" && world.node().lastDrain?.status === "complete"
+        ? Promise.reject(new PortError("nomad", "unavailable", "no answer"))
+        : carryOut();
+    const ports = (all) => aroundPortCalls(all, failing);
+    const world = await Services.atWork({ ...AUTO, ports }, WIKI);
+    await world.startWork(SLOW_AGENT);
+    world.askFor("Drain");
+    await world.until(() => world.running().length === 1);
+    await world.clock.advance(30);
+    expect((await world.record()).waiting.why).toContain("allocations have not stopped yet");
   });
 
   it("a job that deploys with a canary loses no request", async () => {
@@ -239,6 +269,40 @@ describe("a job that changes during its surge", () => {
     const { outcome, why } = await world.ended(run);
     expect([fewest(), outcome]).toEqual([0, "incomplete"]);
     expect(why).toMatch(/shop \(group g, down for \d+ s\)/);
+  });
+
+  it("has its downtime reported if it is submitted while a system job stops", async () => {
+    const world = await Services.atWork({}, SHOP);
+    await world.startWork(SLOW_AGENT);
+    const fewest = world.watch("shop");
+    const run = world.askFor("Drain");
+    await world.until(() => world.running().length === 1);
+    world.nomad.registerJob(SHOP);
+    const { outcome, why } = await world.ended(run);
+    expect([fewest(), outcome]).toEqual([0, "incomplete"]);
+    expect(why).toMatch(/shop \(group g, down for 1?\d s\)/);
+  });
+
+  it("has its downtime reported if it is submitted before Nomad ends the drain", async () => {
+    let drain = null;
+    let isLate = true;
+    const endingLate = async (carryOut, _args, name) => {
+      const answer = await carryOut();
+      if (name !== "nomad.node" || answer.id !== world.node().id || !isLate) return answer;
+      drain = answer.drain ?? drain;
+      return { ...answer, drain };
+    };
+    const world = await Services.atWork(
+      { ports: (ports) => aroundPortCalls(ports, endingLate) },
+      SHOP,
+    );
+    const fewest = world.watch("shop");
+    const run = world.askFor("Drain");
+    await world.until(() => world.running().length === 0);
+    world.nomad.registerJob(SHOP);
+    await world.clock.advance(30);
+    isLate = false;
+    expect([fewest(), (await world.ended(run)).outcome]).toEqual([0, "incomplete"]);
   });
 
   it("has its count reported if auto_revert returns to the raised one", async () => {

@@ -244,9 +244,11 @@ inPool(
   "resubmitted",
   "a job that is submitted during its surge is reported as down",
   async (run) => {
-    const job = await run("web");
+    // Drover sees downtime only in a pass, and on a busy machine passes can be eight seconds apart.
+    const slow = "warm_up = 30";
+    const job = await run("web", slow);
     const seconds = await job.secondsDownWhile(async () => {
-      expect(await submitDuringSurge(job, "resubmitted", "")).toMatchObject({
+      expect(await submitDuringSurge(job, "resubmitted", slow)).toMatchObject({
         outcome: "incomplete",
         why: expect.stringContaining("resubmitted/web"),
       });
