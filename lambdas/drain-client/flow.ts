@@ -34,6 +34,7 @@ import { awaitEmpty } from "./empty.ts";
 import type { DiskTerms } from "./evacuate.ts";
 import {
   awaitDisks,
+  awaitEmptyMeasuringDowntime,
   awaitEnd,
   awaitReplacements,
   BEFORE_FORCED_END,
@@ -159,7 +160,7 @@ const withDeadline = (terms: DiskTerms): readonly DrainStep[] => [
   rememberKeptGroups,
   stopKeptReplicas,
   watchMoves("restarts"),
-  awaitEmpty,
+  awaitEmptyMeasuringDowntime,
   noteKills,
   awaitDisks(terms),
   finishAction,
@@ -180,7 +181,7 @@ const VOLUNTARY = [
   rememberKeptGroups,
   supervise,
   stopKeptReplicas,
-  awaitEmpty,
+  awaitEmptyMeasuringDowntime,
   noteKills,
   awaitReplacements,
   awaitTrial,

@@ -112,7 +112,7 @@ export async function follow(
     if (each.outline.disk === "migrate") return true;
     // kept-volumes.ts follows replicas with kept data, once the node has a replacement.
     if (pass.hasKeptData(each)) return false;
-    const isOfInterest = scope === "all" || (scope === "restarts" && isRestarting(pass, each));
+    const isOfInterest = scope === "all" || (scope === "restarts" && restartOf(pass, each));
     return !isListed(pass, "settled", each) && (isOfInterest || !each.nextId);
   });
   // An operator's drain or a job update may have moved an allocation earlier, and its disk may still be copying.
@@ -148,10 +148,7 @@ export async function follow(
   );
 }
 
-/**
- * Measures the downtime of the single replicas that have left the node, without judging their replacements. A failed read
- * does not delay the drain.
- */
+/** Measures the downtime of the single replicas that have left the node, without judging their replacements. */
 export async function measureDowntime(
   pass: Pass,
   allocations: readonly Allocation[],

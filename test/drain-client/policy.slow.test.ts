@@ -56,6 +56,19 @@ describe("under the policy auto", () => {
     expect(gapSeconds - down).toBeLessThanOrEqual(3);
   });
 
+  it("a retirement names a replacement that has answered, and failed while a system job stopped", async () => {
+    const once = { restarts: { attempts: 0 }, reschedule: { attempts: 0 } };
+    const world = await Services.atWork(AUTO, { ...WIKI, ...once });
+    await world.startWork(SLOW_AGENT);
+    world.retireIn(800);
+    await world.until(async () => (await world.record())?.progress.restarts?.[0].gapSeconds, 800);
+    world.nomad.exitTask(world.nomad.serving("wiki")[0]);
+    await world.until(async () => (await world.record()).progress.arrivedAt, 800);
+    expect((await world.record()).progress.harm).toMatchObject([
+      { kind: "unhealthy", job: "wiki" },
+    ]);
+  });
+
   it("a drain goes on watching its system jobs while the restarted job can't be read", async () => {
     const failing = (carryOut, _args, name) =>
       name === "nomad.copies" && world.node().lastDrain?.status === "complete"
