@@ -83,6 +83,22 @@ describe("under the policy auto", () => {
     expect((await world.record()).waiting.why).toContain("allocations have not stopped yet");
   });
 
+  it("a drain that waits for a batch run reads the restarted job once in each pass", async () => {
+    let reads = 0;
+    const counting = (carryOut, _args, name) => {
+      if (name === "nomad.copies") reads += 1;
+      return carryOut();
+    };
+    const ports = (all) => aroundPortCalls(all, counting);
+    const world = await Services.atWork({ ...AUTO, ports }, { ...WIKI, warmUpSeconds: 40 });
+    await world.startWork({ id: "report", type: "batch", onlyNodeId: world.node().id });
+    world.askFor("Drain");
+    await world.until(async () => (await world.record())?.progress.restarts, 800);
+    reads = 0;
+    await world.clock.advance(20);
+    expect([world.hostsOf("report"), reads]).toEqual([[world.first], 10]);
+  });
+
   it("a job that deploys with a canary loses no request", async () => {
     const world = await Services.atWork(AUTO, { ...WIKI, canaries: 1 });
     const fewest = world.watch("wiki");
@@ -294,6 +310,35 @@ describe("a job that changes during its surge", () => {
     const { outcome, why } = await world.ended(run);
     expect([fewest(), outcome]).toEqual([0, "incomplete"]);
     expect(why).toMatch(/shop \(group g, down for 1?\d s\)/);
+  });
+
+  describe("in a retirement, while a system job stops", () => {
+    async function submitted(job) {
+      const world = await Services.atWork({}, SHOP);
+      await world.startWork(SLOW_AGENT);
+      world.retireIn(800);
+      await world.until(() => world.running().length === 1, 800);
+      world.nomad.registerJob(job);
+      return world;
+    }
+
+    it("has its whole downtime reported, although the node is empty sooner", async () => {
+      const world = await submitted({ ...SHOP, warmUpSeconds: 100 });
+      const down = await downtimeOf(world, "shop");
+      await world.finished();
+      const [{ outcome, restarts }] = world.ports.told;
+      expect([outcome, down]).toEqual(["drained", 100]);
+      expect(Math.abs(restarts[0].gapSeconds - down)).toBeLessThanOrEqual(3);
+    });
+
+    it("does not hold the instance until the deadline if the job never answers", async () => {
+      const world = await submitted({ ...SHOP, warmUpSeconds: 10_000 });
+      const { deadlineAt } = await world.record();
+      await world.until(() => world.letGoAt(), 800);
+      expect(world.letGoAt().getTime()).toBeLessThan(deadlineAt.getTime());
+      await world.finished();
+      expect(world.ports.told[0].why).toMatch(/did not become healthy: shop; restarted: shop/);
+    });
   });
 
   it("has its downtime reported if it is submitted before Nomad ends the drain", async () => {
