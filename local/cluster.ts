@@ -9,6 +9,7 @@ import { ConsulModel, type ConsulModelOptions } from "./consul/model.ts";
 import { type AgentName, exited, type Machine } from "./machines/machine.ts";
 import {
   foundConsulAgents,
+  type Hang,
   type MachineServers,
   Machines,
   modelMachineConsul,
@@ -130,6 +131,12 @@ export class ModelCluster {
   async breakAgent(instanceId: string, agent: "nomad" | "consul"): Promise<void> {
     await this.killAgent(instanceId, agent);
     this.#machine(instanceId).units.break(agent, exited(agent));
+  }
+
+  /** A host hangs with its tasks and agents, and passes EC2's status checks. */
+  async hang(instanceId: string, kind: Hang): Promise<void> {
+    this.nomad.powerOff(this.nodeId(instanceId));
+    await this.machines.hang(instanceId, kind);
   }
 
   /** The Nomad node of an instance. @throws when there is none. */

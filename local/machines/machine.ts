@@ -103,6 +103,10 @@ export class Machine {
     });
   }
 
+  get isOn(): boolean {
+    return this.#isOn;
+  }
+
   /** Whether anything in the VPC could reach it. */
   get isLinked(): boolean {
     return this.#isOn && !this.#isCut;

@@ -28,6 +28,9 @@ export interface MachineServers {
   readonly parameters?: (instanceId: string) => MachineParameters;
 }
 
+/** After a reboot, a hung machine works, hangs again, or does not boot and fails EC2's instance check. */
+export type Hang = "curable" | "lasting" | "unbootable";
+
 /** The machines of the groups that have an image: they go on and off with their instances. */
 export class Machines {
   readonly #aws: AwsModel;
@@ -35,16 +38,26 @@ export class Machines {
   readonly #images = new Map<string, MachineImage>();
   readonly #machines = new Map<string, Machine>();
   readonly #counts = new Map<string, number>();
+  readonly #hangs = new Map<string, Hang>();
 
   constructor(aws: AwsModel, servers: MachineServers) {
     this.#aws = aws;
     this.#servers = servers;
     aws.ec2.onStateChange((instance) => this.#changed(instance));
+    aws.ec2.isHung = (id) => this.#machines.get(id)?.isOn === false;
     aws.ec2.onReboot(({ id }, { phase, disk }) => {
       const machine = this.#machines.get(id);
+      const hang = this.#hangs.get(id);
       if (phase === "down") void machine?.goDown();
-      else void machine?.comeUp(disk);
+      else if (hang === "unbootable") aws.ec2.impair(id, "instance");
+      else if (hang !== "lasting") void machine?.comeUp(disk);
     });
+  }
+
+  /** A machine hangs, and passes EC2's status checks. */
+  async hang(instanceId: string, kind: Hang): Promise<void> {
+    this.#hangs.set(instanceId, kind);
+    await this.find(instanceId)?.goDown();
   }
 
   /** What the group's launches boot from, from now on. */

@@ -18,6 +18,9 @@ const FIRST_CHECK_SECONDS = 120;
 /** From a warning until EC2 takes a Spot instance back. */
 const SPOT_WARNING_SECONDS = 120;
 
+/** How long EC2 waits for a shutdown before a hard reboot. */
+const RESET_SECONDS = 240;
+
 /** EC2: its instances, and what happens to them by nobody's wish. */
 export class Ec2Model extends Instances {
   /** The Spot instances that EC2 is about to take back, by their ids. */
@@ -33,6 +36,8 @@ export class Ec2Model extends Instances {
   readonly onTrouble = this.#troubles.add;
   /** The instances that were terminated with `SkipOsShutdown`. */
   readonly withoutShutdown = new Set<string>();
+  /** Whether an instance's operating system ignores a request to shut down. */
+  isHung: (id: string) => boolean = () => false;
   /** Where the VPC's main route table leads. `internet` makes it a default VPC, whose subnets are public. */
   mainRoute: "nat" | "nat-for-some-ranges" | "internet" = "nat";
 
@@ -86,6 +91,13 @@ export class Ec2Model extends Instances {
     });
     this.context.clock.in(secondsUntil, () => {
       if (this.find(id)) this.terminate(id);
+    });
+  }
+
+  /** Queues a reboot, as RebootInstances does. */
+  requestReboot(id: string): void {
+    this.context.clock.in(this.isHung(id) ? RESET_SECONDS : 0, () => {
+      if (this.find(id)?.state === "running") this.reboot(id);
     });
   }
 
