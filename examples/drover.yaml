@@ -232,6 +232,8 @@ groups:
       probeJob: { id: node-probe, namespace: drover-probe }
       verifySeconds: 180
       replace: true
+      # Reboots a hung host that has local data (docs/reference/data-rules.md#the-reboot-of-a-hung-host).
+      reboot: true
       respectGracePeriod: true
       breaker:
         unhealthy: "20%"

@@ -149,4 +149,5 @@ const FILE_HEADER = `# Written by drover init. "drover docs configuration" descr
 # mode: observe changes nothing, and "drover outcomes --since 7d" lists what Drover would have done.
 # Set it to act, and deploy again, to have nodes drained.
 # heal.enabled: true has the agents of unhealthy nodes restarted, and the nodes replaced.
+# With heal.reboot, healing also reboots a hung host that has local data: "drover docs data-rules".
 `;

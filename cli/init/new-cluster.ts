@@ -169,6 +169,7 @@ function addPolicies(file: Document): void {
   const pool = ["pools", 0];
   const production = readExample(true);
   file.setIn(["cluster", ...pool, "capacity"], production.getIn(["cluster", ...pool, "capacity"]));
+  file.setIn(["cluster", ...pool, "heal"], production.getIn(["cluster", ...pool, "heal"]));
   addDisruption(file, ["cluster", ...pool]);
   setWithComment(
     file,

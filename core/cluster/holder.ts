@@ -45,7 +45,7 @@ export async function withoutSparedNodes(subject: Subject, whole: Roster): Promi
 }
 
 /** Outlasts the pause between two of healing's operations on a node that stays down. */
-const KEPT_VALID_SECONDS = 3 * 3_600;
+export const KEPT_VALID_SECONDS = 3 * 3_600;
 /** Each record costs a request. */
 const MAX_KEPT_READS = 25;
 

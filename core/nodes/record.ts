@@ -279,6 +279,7 @@ function inheritedHealProgress(
     ...(heal.probe && flow !== "join-client" && { probe: heal.probe }),
     ...(heal.failingAgents && { failingAgents: heal.failingAgents }),
     ...(heal.keptForDataAt && { keptForDataAt: heal.keptForDataAt }),
+    ...(heal.reboot && { reboot: heal.reboot }),
     ...(heal.purgedNodeId && { purgedNodeId: heal.purgedNodeId }),
   };
 }

@@ -224,6 +224,7 @@ export function readConsoles(scope: Construct, groups: Groups): Permissions {
 
 /** An action of EC2 on the instances of these groups. */
 export function onInstances(scope: Construct, { groups }: Groups, action: string): Permissions {
+  if (groups.length === 0) return NOTHING;
   const names = groups.map(({ name }) => name);
   const conditions = inGroups("aws:ResourceTag", names);
   const because = IDS_UNKNOWN;

@@ -41,7 +41,12 @@ export async function twinPool(options: PoolOptions, hasDrover = true) {
   aws.autoScaling.setDesiredCapacity(CLIENTS, 3);
   if (options.isFull) nomad.registerJob({ id: "others", count: 2, memoryMb: 3_500 });
   const groups = [
-    { name: CLIENTS, ...AS_FOUND.policies, heal: { units: ["nomad"] }, ...options.policies },
+    {
+      name: CLIENTS,
+      ...AS_FOUND.policies,
+      heal: { reboot: true, units: ["nomad"] },
+      ...options.policies,
+    },
   ];
   const runbooks = { principals: [`arn:aws:iam::${aws.account}:role/operator`] };
   const table = hasDrover
@@ -49,7 +54,7 @@ export async function twinPool(options: PoolOptions, hasDrover = true) {
     : new MemoryTable();
   await clock.advance(600);
   return {
-    ...{ cluster, clock, aws, nomad, id, nodeId },
+    ...{ cluster, clock, aws, nomad, table, id, nodeId },
     others: aws.ec2.list().flatMap((each) => (each.id === id ? [] : each.id)),
     isUp: (instanceId = id): boolean => aws.ec2.find(instanceId)?.state === "running",
     history: (): string =>

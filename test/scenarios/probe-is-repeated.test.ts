@@ -2,7 +2,7 @@ import { expect, it } from "vitest";
 import { SHIPPED, WholeCluster } from "../helpers/whole-cluster.ts";
 
 it("a node that has failed its probe is probed again, and stays if it has recovered", async () => {
-  const file = SHIPPED.init().replace("maxSize: 3", "$&\n      heal: { toleranceSeconds: 7200 }");
+  const file = SHIPPED.init().replace("reboot: true", "$&, toleranceSeconds: 7200");
   const world = await WholeCluster.deployed(file);
   const { nomad, clock } = world;
   const [instance] = world.serving();

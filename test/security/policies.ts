@@ -117,6 +117,8 @@ describeCaller("register-node", functionNamed("register-node"), [
 ]);
 
 describeCaller("heal-node", functionNamed("heal-node"), [
+  ["denied", "ec2:RebootInstances", instance(OWN), inGroup("databases")],
+  ["denied", "ec2:RebootInstances", instance(OWN)],
   ["allowed", "ssm:SendCommand", arn("ssm", "document/Drover-RestartAgents-drover")],
   ["denied", "ssm:SendCommand", arn("ssm", "document/AWS-RunShellScript")],
   ["allowed", "ssm:SendCommand", instance(OWN), command("nomad-clients")],

@@ -5,7 +5,12 @@ import { decide, functionNamed } from "./iam.ts";
 
 const { region, account, name, vpc } = config;
 const groups = [
-  { prefix: "clients-", keepTerminateHook: true, disruption: { finalSnapshot: {} } },
+  {
+    prefix: "clients-",
+    keepTerminateHook: true,
+    disruption: { finalSnapshot: {} },
+    heal: { reboot: true },
+  },
   { name: "batch" },
 ];
 const { template } = await synthesize(testConfig({ region, account, name, vpc, groups }));
@@ -33,6 +38,7 @@ it.each([
   ["drain-client", "ec2:CreateSnapshots"],
   ["heal-node", "ssm:SendCommand"],
   ["heal-node", "ec2:GetConsoleOutput"],
+  ["heal-node", "ec2:RebootInstances"],
   ["sweep", "autoscaling:PutLifecycleHook"],
 ])("a prefix allows %s the action %s in its groups only", async (role, action) => {
   expect(await ask(role, action, "clients-green")).toBe("allowed");
@@ -41,4 +47,15 @@ it.each([
 
 it("the sweep may add no hook to a group without keepTerminateHook", async () => {
   expect(await ask("sweep", "autoscaling:PutLifecycleHook", "batch")).toBe("denied");
+});
+
+it("heal-node may reboot no instance of a group without heal.reboot", async () => {
+  expect(await ask("heal-node", "ec2:RebootInstances", "batch")).toBe("denied");
+});
+
+it("without heal.reboot, no role may reboot an instance", async () => {
+  const plain = await synthesize(
+    testConfig({ region, account, name, vpc, groups: [{ name: "batch" }] }),
+  );
+  expect(JSON.stringify(plain.template)).not.toContain("ec2:RebootInstances");
 });

@@ -40,6 +40,9 @@ export function judgeMoreShrinking(edit: Edit): Effect {
   );
 }
 
+export const REBOOTS =
+  "Drover reboots a hung host that has local data. Auto Scaling terminates a host that can't boot again, with that data.";
+
 /** The effect of switching on `heal.enabled` or `heal.replace`. */
 export function judgeMoreHealing(edit: Edit): Effect {
   const { name, heal } = groupOf(edit) ?? {};
@@ -48,7 +51,7 @@ export function judgeMoreHealing(edit: Edit): Effect {
   if (!heal.replace) return warning(restarts);
   const pool = poolNamed(edit.after, edit.entry);
   return warning(
-    `${restarts} It terminates a node that stays down.${pool ? lostVolumesWarning(pool) : ""}`,
+    `${restarts} It terminates a node that stays down.${pool ? lostVolumesWarning(pool) : ""}${heal.reboot ? ` ${REBOOTS}` : ""}`,
   );
 }
 

@@ -7,6 +7,7 @@ import {
   judgeMorePatching,
   judgeMoreShrinking,
   newlyAcceptedLosses,
+  REBOOTS,
 } from "./automation.ts";
 import {
   APPLIES_AT_ONCE,
@@ -164,6 +165,7 @@ export const POLICIES: Rules = {
       edit.to ? judgeMoreHealing(edit) : warning("Unhealthy nodes are reported, but not replaced."),
     ),
     ...each("toleranceSeconds softToleranceSeconds verifySeconds", ifLower(HEALS_SOONER)),
+    reboot: ifSetTo(true, warning(REBOOTS)),
     respectGracePeriod: ifSetTo(false, HEALS_SOONER),
     restartWindowSeconds: ifHigher(HEALS_SOONER),
     units: warning(

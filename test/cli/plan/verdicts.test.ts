@@ -46,6 +46,7 @@ it.each([
   ["cluster.pools.db.volumes", [{ name: "pg", gigabytes: 500, ephemeral: true }], "confirm", "pg"],
   ["cluster.pools.default.meta", { tier: "web" }, "safe", "need a roll"],
   ["cluster.pools.default.heal.replace", false, "warning", "not replaced"],
+  ["cluster.pools.default.heal.reboot", true, "warning", "can't boot again"],
   ["cluster.pools.default.heal.toleranceSeconds", 900, "safe", "no roll"],
   ["mode", "observe", "warning", "stops draining and healing nodes"],
   ["platform.ingress.internal", true, "refused", "without the ingress"],

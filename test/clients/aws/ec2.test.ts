@@ -55,6 +55,20 @@ describe.each(WAYS)("EC2's port, %s", (way) => {
     expect(seen).toMatchObject({ lifeCycle: "spot", zone: "eu-central-1c", state: "pending" });
   });
 
+  it("reboots an instance, and passes a refusal on", async () => {
+    const { port, model, clock } = await startWorld(way);
+    const phases = [];
+    model.ec2.onReboot(({ id }, { phase }) => void phases.push([id, phase]));
+    await port.reboot(NODE);
+    await clock.advance(60);
+    expect(phases).toEqual([
+      [NODE, "down"],
+      [NODE, "up"],
+    ]);
+    model.faults.deny("ec2:RebootInstances");
+    await expect(port.reboot(NODE)).rejects.toMatchObject({ system: "ec2", kind: "denied" });
+  });
+
   it("reads what an instance wrote to its console last", async () => {
     const { port, model } = await startWorld(way);
     expect(await port.consoleOutput(NODE)).toBeUndefined();

@@ -118,6 +118,8 @@ it.each(CORE_FUNCTIONS)(
   (name) => {
     // Only a cluster that Drover creates has its CA in KMS.
     const neverMade = ["kms:GetPublicKey", ...(NEVER_MADE[name] ?? [])];
+    // Every client of EC2 carries the reboot.
+    if (name !== "heal-node") neverMade.push("ec2:RebootInstances");
     const calls = callsOf(name).filter((call) => !neverMade.includes(call));
     const ofLambda = name === "notify" ? FOR_LAMBDA : [...FOR_LAMBDA, ...FOR_THE_VPC];
     const expected = [...calls, ...ofLambda, ...(BY_OTHERS[name] ?? [])];

@@ -2,6 +2,7 @@
 # mode: observe changes nothing, and "drover outcomes --since 7d" lists what Drover would have done.
 # Set it to act, and deploy again, to have nodes drained.
 # heal.enabled: true has the agents of unhealthy nodes restarted, and the nodes replaced.
+# With heal.reboot, healing also reboots a hung host that has local data: "drover docs data-rules".
 name: shop
 mode: act
 account: "111111111111"
@@ -34,6 +35,7 @@ groups:
     heal:
       probeJob: { id: node-probe }
       enabled: true
+      reboot: true
     disruption:
       # In a voluntary drain of a node, a service with one replica gets a second one first if its job
       # deploys with a canary. Any other is restarted on another node, and is down meanwhile. With "block" it
@@ -54,6 +56,7 @@ groups:
     heal:
       probeJob: { id: node-probe }
       enabled: true
+      reboot: true
     disruption:
       # In a voluntary drain of a node, a service with one replica gets a second one first if its job
       # deploys with a canary. Any other is restarted on another node, and is down meanwhile. With "block" it
