@@ -3,6 +3,7 @@ import { PortError } from "../../core/engine/ports/index.ts";
 import { capacity } from "../../local/aws/auto-scaling/group.ts";
 import { outsideGate } from "../helpers/gate.ts";
 import { agentsDie, FROM_INIT, launchesFail } from "./convergence.ts";
+import { DATA_JOB, hostHangs } from "./hangs.ts";
 import { play, tellStory } from "./simulate.ts";
 import { badImage, dependencyFails, nodeFailsTasks } from "./task-faults.ts";
 
@@ -85,6 +86,25 @@ outsideGate(() => {
     expect(breaches.map((each) => each.invariant)).toEqual(
       expect.arrayContaining(["the cluster converges, and stays so", invariant]),
     );
+  });
+
+  it.each([
+    ["is dropped", async () => "done", "in the end a host that a reboot cures is back"],
+    [
+      "is repeated",
+      (carryOut) => carryOut().then(carryOut),
+      "Drover reboots only a hung host, once, and never gives up its data",
+    ],
+  ])("it notices if the reboot of a hung host %s", async (_, sabotage, invariant) => {
+    const happening = (world) => {
+      world.between.add((carryOut, name) =>
+        name === "compute.reboot" ? sabotage(carryOut) : carryOut(),
+      );
+      return hostHangs("curable")(world);
+    };
+    const story = { setting: { ...setting, jobs: [DATA_JOB] }, scenes: [{ at: 0, happening }] };
+    const { breaches } = await play(story, SECONDS);
+    expect(breaches.map((each) => each.invariant)).toContain(invariant);
   });
 
   describe("faults that only tasks show", () => {

@@ -13,8 +13,8 @@ npm run simulate -- --life FILE --days N   plays the life of the cluster in a fi
 Every tenth seed has a story about a pool that follows its jobs. Every twentieth has one about convergence, with all
 functions and lasting faults, every fortieth one about deployments during cordons and moves, as many one about a site, and
 every fourth one about a rotation. Every twentieth has one about a pool with a kept volume, and as many one about a roll. Every fifth has one about a team's own
-cluster, with host names and several node pools.
---attached, --capacity, --convergence, --deployments, --sites, --kept, --rolls and --rotation play only such stories, for every seed.
+cluster, with host names and several node pools. Every twentieth has one about a hung host with local data.
+--attached, --capacity, --convergence, --deployments, --sites, --hangs, --kept, --rolls and --rotation play only such stories, for every seed.
 Half of the attached and convergence stories have a launch hook: all with --launch-hook, and none with --no-launch-hook.
 In every third seed, AWS's reads are up to 10 s late for clients and rotations. --lag SECONDS sets that for all seeds.`;
 
@@ -55,6 +55,7 @@ const OTHER_KINDS = [
   "convergence",
   "deployments",
   "sites",
+  "hangs",
   "rotation",
   "kept",
   "rolls",
@@ -79,6 +80,7 @@ async function main(): Promise<boolean> {
     convergence: { ...on, default: false },
     deployments: { ...on, default: false },
     sites: { ...on, default: false },
+    hangs: { ...on, default: false },
     rotation: { ...on, default: false },
     kept: { ...on, default: false },
     rolls: { ...on, default: false },

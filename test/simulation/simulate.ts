@@ -17,6 +17,7 @@ import {
 } from "./convergence.ts";
 import { DEPLOYMENTS } from "./deployments.ts";
 import { FAULTS } from "./faults.ts";
+import { DATA_JOB, HANG_INVARIANTS, HANGS } from "./hangs.ts";
 import { INVARIANTS } from "./invariants.ts";
 import { JOB_OPERATIONS } from "./jobs.ts";
 import { lagOf } from "./late-reads.ts";
@@ -136,6 +137,14 @@ const siteStory: fc.Arbitrary<Story> = fc
     scenes: [...changes, ...faults.map((each) => ({ ...each, isFault: true }))],
   }));
 
+/** The same cluster with a service that has local data, and whose host hangs. */
+const hangStory: fc.Arbitrary<Story> = fc
+  .tuple(scenes(HANGS, 1, 1), scenes(CHANGES, 2), convergenceSetting)
+  .map(([hangs, changes, setting]) => ({
+    setting: { ...setting, jobs: [DATA_JOB, ...setting.jobs] },
+    scenes: [...changes, ...hangs.map((each) => ({ ...each, isFault: true }))],
+  }));
+
 /** Every seed has a story of the first kind, and some have one of the others. */
 const STORIES = {
   nodes: story,
@@ -144,6 +153,7 @@ const STORIES = {
   convergence: convergenceStory,
   deployments: deploymentStory,
   sites: siteStory,
+  hangs: hangStory,
 } as const;
 export type StoryKind = keyof typeof STORIES;
 
@@ -151,6 +161,7 @@ export type StoryKind = keyof typeof STORIES;
 export function kindsOf(seed: number): readonly StoryKind[] {
   if (seed % 5 === 3) return ["nodes", "attached"];
   if (seed % 20 === 5) return ["nodes", "convergence"];
+  if (seed % 20 === 7) return ["nodes", "hangs"];
   if (seed % 40 === 15) return ["nodes", "deployments"];
   if (seed % 40 === 35) return ["nodes", "sites"];
   return seed % 10 === 0 ? ["nodes", "capacity"] : ["nodes"];
@@ -309,6 +320,7 @@ function invariantsOf({ setting }: World): [string, Invariant][] {
   if (setting.isFromInit)
     return Object.entries({
       ...CONVERGENCE_INVARIANTS,
+      ...HANG_INVARIANTS,
       ...ALARM_INVARIANTS,
       ...(setting.siteMachines && SITE_INVARIANTS),
     });

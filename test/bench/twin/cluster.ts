@@ -57,7 +57,10 @@ export class Twin extends ModelCluster {
     // What `drover init --yes --alarm-email` writes, with healing in `act`.
     const entry = {
       ...{ prefix: "clients-v", keepTerminateHook: true, join: { nodePool: "default" } },
-      ...{ ...AS_FOUND.policies, heal: { enabled: side === "act", units: ["nomad"] } },
+      ...{
+        ...AS_FOUND.policies,
+        heal: { enabled: side === "act", reboot: true, units: ["nomad"] },
+      },
     };
     const mode = side === "act" ? "act" : "observe";
     // The plain side gets the token too, since creating it draws from Nomad's chance.

@@ -22,6 +22,10 @@ export const INCIDENTS: Record<string, (world: Twin, id: string) => unknown> = {
   },
   stop: (w, id) => w.aws.ec2.stop(id),
   reboot: (w, id) => w.aws.ec2.reboot(id),
+  "hung host": (w, id) => {
+    void w.hang(id, "curable");
+    return () => w.isUp(id) && w.aws.ec2.isHung(id) && w.aws.ec2.requestReboot(id);
+  },
   "dead agent": (w, id) => w.stopAgent(id),
   "dead Docker": stopDocker,
   "full disk": (w, id) => {
@@ -94,6 +98,12 @@ export const TABLE: readonly Story[] = [
   ),
   { ...UNPINNED, workload: "unpinned database" },
   { ...UNPINNED, workload: "unpinned database in a full pool", isFull: true },
+  {
+    ...UNPINNED,
+    incident: "hung host",
+    workload: "unpinned database in a full pool",
+    isFull: true,
+  },
 ];
 
 export const chanceOf = (seed: number): (() => number) => new TimeAndChance(undefined, seed).chance;

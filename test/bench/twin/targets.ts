@@ -32,6 +32,8 @@ const GAINS: Readonly<Record<string, Seconds>> = {
   "election and power loss (single replica)": { wiki: 200 },
   "dead agent (full pool)": { api: 100 },
   "dead agent (database)": { db: 1_000 },
+  "hung host (database)": { db: 400 },
+  "hung host (unpinned database in a full pool)": { db: 400 },
   "dead Docker (full pool)": { api: 90 },
   "dead Docker (database)": { db: 1_000 },
   "retirement (single replica)": { wiki: 20 },
