@@ -1,6 +1,7 @@
 import { plusSeconds } from "../../local/clock.ts";
 import type { JobInput } from "../../local/nomad/job.ts";
 import { ROTATED_TOKEN_ROLE } from "../../local/vault/set-up.ts";
+import { attachLoadBalancer, INGRESS } from "../helpers/load-balancer.ts";
 import { GROUP } from "../helpers/scenario.ts";
 import { ROTATE, ROTATED, type World } from "./world.ts";
 
@@ -121,6 +122,16 @@ export const STORIES: Record<string, Story> = {
     ...RUNBOOKS,
     jobs: [SURGE, DISK],
     begin: (world) => run(world, "Replace Nodes", { nodes: [world.instances[0]] }),
+    isDone: (world) => outcomeOf(world, "OPS-1") === "done" && movedUnharmed("drained", 3)(world),
+  },
+  "replacement behind a load balancer": {
+    ...RUNBOOKS,
+    jobs: [SURGE],
+    begin(world) {
+      world.cluster.nomad.registerJob(INGRESS);
+      attachLoadBalancer(world.cluster, GROUP, { delaySeconds: 60 });
+      world.clock.in(30, () => run(world, "Replace Nodes", { nodes: [world.instances[0]] }));
+    },
     isDone: (world) => outcomeOf(world, "OPS-1") === "done" && movedUnharmed("drained", 3)(world),
   },
   "drain with a surge, held for some time": {
