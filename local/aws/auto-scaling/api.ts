@@ -20,7 +20,7 @@ import {
   TerminateInstanceInAutoScalingGroupCommand,
   UpdateAutoScalingGroupCommand,
 } from "@aws-sdk/client-auto-scaling";
-import { type Place, validationError } from "../context.ts";
+import { arn, type Place, validationError } from "../context.ts";
 import { subnetsIn } from "../ec2/network.ts";
 import type { AwsModel } from "../model.ts";
 import { type Api, type Operation, operation, pageOf } from "../operations.ts";
@@ -32,6 +32,7 @@ import {
   outsidePool,
   pooled,
   type Transition,
+  unitsOf,
 } from "./group.ts";
 import { groupArn, transitionName } from "./lifecycle-hooks.ts";
 
@@ -158,7 +159,7 @@ function groupOperations(model: AwsModel): readonly Operation[] {
     // Only the latest of the launches that fail for lack of capacity: the group keeps trying.
     operation(DescribeScalingActivitiesCommand, ({ AutoScalingGroupName = "" }) => {
       const group = autoScaling.group(AutoScalingGroupName);
-      const isFailing = group.lacksCapacity && capacity(group).length < group.desiredCapacity;
+      const isFailing = group.lacksCapacity && unitsOf(capacity(group)) < group.desiredCapacity;
       const failed = {
         ...{ ActivityId: crypto.randomUUID(), AutoScalingGroupName, StartTime: model.clock.now() },
         Cause:
@@ -218,9 +219,13 @@ function describeGroup(place: Place, group: Group) {
     DesiredCapacityType: group.desiredCapacityType,
     DefaultCooldown: 300,
     AvailabilityZones: [...group.zones],
-    HealthCheckType: "EC2",
+    HealthCheckType: group.targetGroup?.passesCheck ? "ELB" : "EC2",
+    TargetGroupARNs: group.targetGroup
+      ? [arn(place, "elasticloadbalancing", `targetgroup/${group.name}/0000000000000000`)]
+      : [],
+    NewInstancesProtectedFromScaleIn: group.protectsNewInstances,
     CreatedTime: undefined,
-    LaunchTemplate: group.launchTemplate.specification,
+    ...describeLaunch(group),
     Tags: Object.entries({ ...group.template.tags, ...group.tags }).map(([Key, Value]) => ({
       Key,
       Value,
@@ -232,13 +237,27 @@ function describeGroup(place: Place, group: Group) {
   };
 }
 
+/** Only a mixed instances policy can have weights. */
+function describeLaunch({ launchTemplate: { specification }, weight }: Group) {
+  if (!weight) return { LaunchTemplate: specification };
+  const LaunchTemplate = {
+    LaunchTemplateSpecification: specification,
+    Overrides: [typeOf(weight)],
+  };
+  return { MixedInstancesPolicy: { LaunchTemplate } };
+}
+
+function typeOf(weight: number) {
+  return { InstanceType: `m6i.${weight}xlarge`, WeightedCapacity: String(weight) };
+}
+
 function describePool({ warmPool }: Group) {
   if (!warmPool) return undefined;
   return { InstanceReusePolicy: { ReuseOnScaleIn: warmPool.reuseOnScaleIn ?? false } };
 }
 
 const describeMember =
-  ({ launchTemplate: { id } }: Group) =>
+  ({ launchTemplate: { id }, weight }: Group) =>
   (member: Member) => ({
     // Its number, also where the group says `$Latest`.
     LaunchTemplate: { LaunchTemplateId: id, Version: String(member.templateVersion) },
@@ -247,6 +266,7 @@ const describeMember =
     LifecycleState: member.lifecycleState as "InService",
     HealthStatus: member.healthy ? "Healthy" : "Unhealthy",
     ProtectedFromScaleIn: member.protectedFromScaleIn,
+    ...(weight && typeOf(member.weight)),
   });
 
 /** The calls that change groups and end their instances. */

@@ -15,6 +15,8 @@ import {
   pooled,
   poolSize,
   readyInPool,
+  type TargetGroup,
+  unitsOf,
 } from "./group.ts";
 import {
   type AutoScalingTimings,
@@ -26,6 +28,9 @@ import {
 /** An instance that waits at a hook is not checked before it is in service, or rests in the pool. */
 const CHECKED =
   /^(InService|ReplacingRootVolume:Proceed|RootVolumeReplaced|Warmed:(Stopped|Running|Hibernated))$/;
+
+/** A target group's default health check: every 30 s, and a target is unhealthy after two failures. */
+const TARGET_CHECK_SECONDS = 30;
 
 /**
  * Brings groups to their capacities: launches, puts into service, stocks warm pools, takes out of
@@ -50,20 +55,26 @@ export class Fleet {
 
   /** Starts or ends instances until the group has what it is to have, and then its warm pool. */
   reconcile(group: Group): void {
-    const present = capacity(group).filter(({ healthy }) => healthy || !group.launchesFirst).length;
+    const present = unitsOf(
+      capacity(group).filter(({ healthy }) => healthy || !group.launchesFirst),
+    );
     const [launches, terminates] = [
       does(group, "Launch") && !group.lacksCapacity,
       does(group, "Terminate"),
     ];
-    for (let n = present; launches && n < group.desiredCapacity; n++) this.#addOne(group);
+    for (let n = present; launches && n < group.desiredCapacity; n += group.weight ?? 1)
+      this.#addOne(group);
     const { rebalancing } = group;
     const isAhead =
       rebalancing?.lifecycleState.startsWith("Pending") &&
       group.members.has(rebalancing.instanceId);
     if (!isAhead) group.rebalancing = undefined;
-    for (let n = isAhead ? present - 1 : present; terminates && n > group.desiredCapacity; n--) {
+    let surplus = present - group.desiredCapacity - (group.rebalancing?.weight ?? 0);
+    while (terminates && surplus > 0) {
       const member = nextToScaleIn(group);
-      if (!member) break;
+      // With weights, a group stays above its desired capacity rather than fall below it.
+      if (!member || member.weight > surplus) break;
+      surplus -= member.weight;
       if (rebalancing?.lifecycleState !== "InService")
         member.scaledInAt = this.#context.clock.now();
       if (group.warmPool?.reuseOnScaleIn) this.returnToPool(group, member);
@@ -96,7 +107,8 @@ export class Fleet {
       templateVersion: group.launchTemplate.used,
       lifecycleState: launch.running ? "InService" : pending,
       healthy: true,
-      protectedFromScaleIn: false,
+      weight: group.weight ?? 1,
+      protectedFromScaleIn: group.protectsNewInstances,
       origin: "EC2",
     };
     group.members.set(id, member);
@@ -223,6 +235,28 @@ export class Fleet {
     if (isChecked && member.healthy) this.setHealth(group, member, false, false);
   }
 
+  /** Registers the instances in service, and from now on each that enters service. */
+  attach(group: Group, targetGroup: TargetGroup): void {
+    group.targetGroup = targetGroup;
+    for (const member of group.members.values())
+      if (member.lifecycleState === "InService") member.target = "registered";
+    if (targetGroup.passesCheck) this.#checkTargets(group, targetGroup.passesCheck, []);
+  }
+
+  /** @param failedBefore the targets that have failed the previous check. */
+  #checkTargets(
+    group: Group,
+    passes: (id: string) => boolean,
+    failedBefore: readonly Member[],
+  ): void {
+    const failed = [...group.members.values()].filter(
+      ({ target, instanceId }) => target === "registered" && !passes(instanceId),
+    );
+    for (const member of failed)
+      if (failedBefore.includes(member)) this.failHealthCheck(group, member);
+    this.#context.clock.in(TARGET_CHECK_SECONDS, () => this.#checkTargets(group, passes, failed));
+  }
+
   /** Seconds in service. The grace period does not cover an instance that has never been in service. */
   #ageOf({ inServiceAt }: Member): number {
     return inServiceAt
@@ -238,7 +272,7 @@ export class Fleet {
     const serving = capacity(group).filter(
       (each) => each.healthy && each.lifecycleState === "InService",
     );
-    const isNeeded = serving.length < group.desiredCapacity && this.#isUp(member);
+    const isNeeded = unitsOf(serving) < group.desiredCapacity && this.#isUp(member);
     if (group.launchesFirst && isNeeded) this.checkSoon(group, member);
     else this.terminate(group, member);
     this.reconcile(group);
@@ -315,6 +349,7 @@ export class Fleet {
   #serve(group: Group, member: Member): void {
     member.lifecycleState = "InService";
     member.inServiceAt = this.#context.clock.now();
+    if (group.targetGroup && does(group, "AddToLoadBalancer")) member.target = "registered";
     // What became of it on the way was not looked at.
     if (!member.healthy || !this.#lives(member.instanceId)) this.checkSoon(group, member);
     this.#changed(group);

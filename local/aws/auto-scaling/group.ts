@@ -15,6 +15,10 @@ export interface Member {
   readonly launchedAt: Date;
   /** The version of the group's launch template that it was launched from. */
   readonly templateVersion: number;
+  /** Its units of the group's sizes. */
+  readonly weight: number;
+  /** Its state in the group's target group. A `draining` target gets no new requests, but has open connections. */
+  target?: "registered" | "draining" | undefined;
   /** As Auto Scaling spells it: `InService`, `Terminating:Wait`, `Warmed:Stopped`, … */
   lifecycleState: string;
   healthy: boolean;
@@ -43,6 +47,14 @@ export interface WarmPool {
   readonly reuseOnScaleIn?: boolean;
 }
 
+/** A load balancer's target group, with which Auto Scaling registers the instances in service. */
+export interface TargetGroup {
+  /** How long a terminating instance keeps its connections. Its terminate hooks begin afterwards. */
+  readonly deregistrationDelaySeconds: number;
+  /** The health check type `ELB`: whether an instance passes the load balancer's check now. @default the type `EC2` */
+  readonly passesCheck?: ((instanceId: string) => boolean) | undefined;
+}
+
 /** An Auto Scaling group. */
 export interface Group {
   readonly name: string;
@@ -55,8 +67,13 @@ export interface Group {
   maxSize: number;
   desiredCapacity: number;
   warmPool?: WarmPool;
-  /** It is only described: the model counts instances. */
+  /** The `WeightedCapacity` of the instance type that it launches now. Its sizes count these units. @default no weights */
+  weight?: number | undefined;
+  /** Only described: `weight` says what an instance counts. */
   desiredCapacityType?: string;
+  /** `NewInstancesProtectedFromScaleIn`. */
+  protectsNewInstances: boolean;
+  targetGroup?: TargetGroup;
   /** EC2 has no instances for it, so its launches fail. */
   lacksCapacity?: boolean;
   /** Another reason that its failed launches give, such as a quota. */
@@ -93,6 +110,11 @@ export function capacity(group: Group): Member[] {
   return [...group.members.values()].filter(counts);
 }
 
+/** How much of their group's sizes these instances fill. */
+export function unitsOf(members: readonly Member[]): number {
+  return members.reduce((sum, { weight }) => sum + weight, 0);
+}
+
 /**
  * The zone of the next launch: the one with the fewest instances. The model assumes that an unhealthy instance does not count, so
  * that a replacement keeps the zones even.
@@ -113,7 +135,7 @@ export function needsRebalancing(group: Group): boolean {
     ({ lifecycleState }) => !lifecycleState.startsWith("Warmed:"),
   );
   const isSettled =
-    members.length === group.desiredCapacity &&
+    unitsOf(members) === group.desiredCapacity &&
     members.every(({ healthy, lifecycleState }) => healthy && lifecycleState === "InService");
   if (!isSettled) return false;
   const size = zoneSizes(group);
@@ -149,7 +171,8 @@ export function setDesired(group: Group, desired: number): void {
 }
 
 /** How to make a group. Its `instances` are in service at once; others are launched. */
-export interface GroupInput {
+export interface GroupInput
+  extends Partial<Pick<Group, "weight" | "protectsNewInstances" | "targetGroup">> {
   readonly name: string;
   readonly minSize?: number;
   readonly maxSize?: number;
@@ -170,7 +193,8 @@ export interface GroupInput {
 
 /** A group without instances. @throws {AwsError} ValidationError for a hook AWS would refuse. */
 export function makeGroup({ region }: Place, input: GroupInput): Group {
-  const desiredCapacity = input.desiredCapacity ?? input.instances?.length ?? 0;
+  const desiredCapacity =
+    input.desiredCapacity ?? (input.instances?.length ?? 0) * (input.weight ?? 1);
   return {
     name: input.name,
     zones: input.zones ?? [`${region}a`],
@@ -179,6 +203,8 @@ export function makeGroup({ region }: Place, input: GroupInput): Group {
     minSize: input.minSize ?? 0,
     maxSize: input.maxSize ?? Math.max(desiredCapacity, 1_000),
     desiredCapacity,
+    weight: input.weight,
+    protectsNewInstances: input.protectsNewInstances ?? false,
     healthCheckGraceSeconds: input.healthCheckGraceSeconds ?? 0,
     retainOnAbandon: input.retainOnAbandon ?? false,
     launchesFirst: input.launchesFirst ?? false,

@@ -42,13 +42,21 @@ export class Journeys {
   }
 
   /**
-   * Starts a passage. Each hook of its transition has its own token and event.
+   * Starts a passage. A target is deregistered first. Each hook of the transition has its own token and event.
    * @param then is called when all hooks have ended, or soon if there is none.
    */
   start(group: Group, member: Member, passage: Passage, then: (result: HookResult) => void): void {
     for (const active of this.waitings(member.instanceId)) this.#remove(active);
     this.#current.set(member, {});
     member.lifecycleState = passage.state;
+    if (member.target && group.targetGroup) {
+      member.target = "draining";
+      this.after(member, group.targetGroup.deregistrationDelaySeconds, () => {
+        member.target = undefined;
+        this.start(group, member, passage, then);
+      });
+      return;
+    }
     const transition = passage.state.endsWith("Pending") ? "launching" : "terminating";
     const hooks = [...group.hooks.values()].filter((hook) => hook.transition === transition);
     if (hooks.length === 0) {

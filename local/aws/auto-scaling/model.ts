@@ -15,6 +15,8 @@ import {
   makeHook,
   processesNamed,
   setDesired,
+  type TargetGroup,
+  unitsOf,
   type WarmPool,
 } from "./group.ts";
 import {
@@ -74,8 +76,13 @@ export class AutoScalingModel extends GroupRegistry {
     this.add(group);
     for (const launch of input.instances ?? [])
       this.#fleet.launch(group, { ...launch, running: true });
+    if (input.targetGroup) this.#fleet.attach(group, input.targetGroup);
     this.#fleet.reconcile(group);
     return group;
+  }
+
+  attachTargetGroup(groupName: string, targetGroup: TargetGroup): void {
+    this.#fleet.attach(this.group(groupName), targetGroup);
   }
 
   /** What an instance waits at now. */
@@ -153,12 +160,12 @@ export class AutoScalingModel extends GroupRegistry {
     }
     if (!counts(member) && !isRetained) return member;
     if (decrement && !isRetained) {
-      if (group.desiredCapacity <= group.minSize) {
+      if (group.desiredCapacity - member.weight < group.minSize) {
         throw validationError(
           `Currently, desiredSize equals minSize (${group.minSize}). Terminating instance without replacement will violate group's min size constraint.`,
         );
       }
-      group.desiredCapacity -= 1;
+      group.desiredCapacity -= member.weight;
     }
     this.#fleet.terminate(group, member);
     this.#fleet.reconcile(group);
@@ -297,13 +304,16 @@ class InstanceRefreshes {
     if (!refresh || !does(group, "InstanceRefresh")) return;
     const present = capacity(group);
     const serving = present.filter(({ lifecycleState }) => lifecycleState === "InService");
-    if (serving.length < group.desiredCapacity) return;
+    if (unitsOf(serving) < group.desiredCapacity) return;
     const left = present.filter(({ instanceId }) => refresh.old.has(instanceId));
     if (left.length === 0) {
       this.end(group.name, "Successful");
       return;
     }
-    const next = left.slice(0, Math.max(1, Math.floor(group.desiredCapacity / 10)));
+    const next = left.slice(
+      0,
+      Math.max(1, Math.floor(group.desiredCapacity / (group.weight ?? 1) / 10)),
+    );
     for (const member of next) {
       refresh.old.delete(member.instanceId);
       this.#fleet.terminate(group, member);
