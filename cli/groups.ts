@@ -1,5 +1,6 @@
 import { AutoScalingClient } from "@aws-sdk/client-auto-scaling";
-import { listGroups, readScalingGroup } from "../core/clients/aws/auto-scaling.ts";
+import { listGroups } from "../core/clients/aws/auto-scaling.ts";
+import { readScalingGroup } from "../core/clients/aws/scaling-group.ts";
 import { groupName, serversGroup } from "../core/contracts/config/cluster.ts";
 import { expandEntries, isPattern, selects } from "../core/contracts/config/group-names.ts";
 import type { Config } from "../core/contracts/config/index.ts";

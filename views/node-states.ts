@@ -1,4 +1,4 @@
-import { readScalingGroup } from "../core/clients/aws/auto-scaling.ts";
+import { readScalingGroup } from "../core/clients/aws/scaling-group.ts";
 import { expandEntries } from "../core/contracts/config/group-names.ts";
 import { nodesOf } from "../core/contracts/config/groups.ts";
 import { isInService, isTerminating, lifecycleOf } from "../core/contracts/lifecycle.ts";

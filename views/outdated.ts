@@ -1,7 +1,8 @@
 import { AutoScalingClient } from "@aws-sdk/client-auto-scaling";
 import { EC2Client } from "@aws-sdk/client-ec2";
-import { listGroups, readScalingGroup } from "../core/clients/aws/auto-scaling.ts";
+import { listGroups } from "../core/clients/aws/auto-scaling.ts";
 import { findOutdated } from "../core/clients/aws/outdated.ts";
+import { readScalingGroup } from "../core/clients/aws/scaling-group.ts";
 import type { Config } from "../core/contracts/config/index.ts";
 import { isInService } from "../core/contracts/lifecycle.ts";
 import type { RunItem } from "../core/contracts/stored/run-item.ts";

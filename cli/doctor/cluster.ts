@@ -1,5 +1,6 @@
 import { AutoScalingClient } from "@aws-sdk/client-auto-scaling";
-import { listGroups, readScalingGroup } from "../../core/clients/aws/auto-scaling.ts";
+import { listGroups } from "../../core/clients/aws/auto-scaling.ts";
+import { readScalingGroup } from "../../core/clients/aws/scaling-group.ts";
 import { type ClusterDeployment, groupName } from "../../core/contracts/config/cluster.ts";
 import { isInService, isLaunching, lifecycleOf } from "../../core/contracts/lifecycle.ts";
 import { describeLostQuorum, describeStaleHealth } from "../../core/contracts/server-outage.ts";

@@ -3,8 +3,9 @@ import {
   type AutoScalingGroup,
   paginateDescribeScheduledActions,
 } from "@aws-sdk/client-auto-scaling";
-import { hasWeights, listGroups, readScalingGroup } from "../../core/clients/aws/auto-scaling.ts";
+import { listGroups } from "../../core/clients/aws/auto-scaling.ts";
 import { readScalingPolicies } from "../../core/clients/aws/group-sizes.ts";
+import { hasWeights, readScalingGroup } from "../../core/clients/aws/scaling-group.ts";
 import { sdkCall } from "../../core/clients/aws/sdk.ts";
 import { countsTowardsSize } from "../../core/cluster/group-size.ts";
 import type { Group } from "../../core/contracts/config/groups.ts";

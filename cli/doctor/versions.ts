@@ -1,6 +1,7 @@
 import { AutoScalingClient } from "@aws-sdk/client-auto-scaling";
 import * as z from "zod";
-import { listGroups, readScalingGroup } from "../../core/clients/aws/auto-scaling.ts";
+import { listGroups } from "../../core/clients/aws/auto-scaling.ts";
+import { readScalingGroup } from "../../core/clients/aws/scaling-group.ts";
 import type { ApiHttp } from "../../core/clients/http/api.ts";
 import type { Variables } from "../../core/clients/http/variables.ts";
 import {

@@ -1,4 +1,5 @@
-import { hasWeights, listGroups, readScalingGroup } from "../../core/clients/aws/auto-scaling.ts";
+import { listGroups } from "../../core/clients/aws/auto-scaling.ts";
+import { readScalingGroup } from "../../core/clients/aws/scaling-group.ts";
 import { listServiceChecks } from "../../core/clients/consul/service-checks.ts";
 import { TransportError } from "../../core/clients/http/transport.ts";
 import { createClusterReader } from "../../core/clients/nomad/cluster.ts";
@@ -33,7 +34,7 @@ export const POLL_SECONDS = 5;
 
 /** The cluster as AWS, Nomad, Consul and Vault describe it. Nothing in it comes from Drover's functions. */
 export interface State {
-  readonly groups: readonly (ScalingGroup & { readonly isWeighted: boolean })[];
+  readonly groups: readonly ScalingGroup[];
   readonly members: readonly Member[];
   readonly nodes: readonly ClusterNode[];
   /** Undefined in a cluster without Consul. */
@@ -89,10 +90,7 @@ async function readSources(run: Drill): Promise<State> {
     Promise.all(products.map(async (each) => [each, await readRaft(each, run.api(each))] as const)),
     run.listServices(nomad, { groups: config.groups, now: REAL.now(), consulChecks }),
   ]);
-  const groups = described.map((each) => ({
-    ...readScalingGroup(each),
-    isWeighted: hasWeights(each),
-  }));
+  const groups = described.map(readScalingGroup);
   const instances = await readInstancesOf(
     groups.flatMap(({ members }) => members),
     run.ec2,
@@ -117,8 +115,8 @@ async function readSources(run: Drill): Promise<State> {
 /** What keeps the cluster from being healthy. The same rule admits a drill, and ends it. */
 export function faultsOf(run: Drill, state: State): Fault[] {
   const faults = state.members.flatMap((member) => faultOfMember(member, state) ?? []);
-  for (const { name, members, desiredCapacity, isWeighted } of state.groups) {
-    if (members.length >= desiredCapacity || isWeighted) continue;
+  for (const { name, members, desiredCapacity } of state.groups) {
+    if (members.length >= desiredCapacity) continue;
     faults.push({
       kind: "instances",
       text: `${name} has ${members.length} of ${desiredCapacity} instances`,

@@ -8,7 +8,7 @@ import { confirmed, isLive, isSameGroup } from "../../core/cluster/services.ts";
 import { entryOf } from "../../core/contracts/config/group-names.ts";
 import type { Group } from "../../core/contracts/config/groups.ts";
 import { PLATFORM_NAMESPACE } from "../../core/contracts/config/platform.ts";
-import { NEEDED_PROCESSES } from "../../core/contracts/lifecycle.ts";
+import { suspendedForReplacement } from "../../core/contracts/lifecycle.ts";
 import { listed } from "../../core/contracts/util/text.ts";
 import { UserError } from "../../views/errors.ts";
 import { type Drill, isDrillJob } from "./drill.ts";
@@ -109,9 +109,7 @@ function findLastReplicas(
 /** The victim and its jobs, as the end of a sentence. */
 export function describeVictim({ instanceId, group, node }: Member): string {
   const jobs = new Set(node?.allocations.filter((each) => !isDrillJob(each)).map(jobName));
-  const suspended = group.suspendedProcesses
-    .filter((name) => NEEDED_PROCESSES.includes(name))
-    .join(", ");
+  const suspended = suspendedForReplacement(group).join(", ");
   const warning = suspended && ` It may get no replacement: the group has suspended ${suspended}.`;
   return `${instanceId} of ${group.name}. Your jobs there: ${[...jobs].join(", ") || "none"}.${warning}`;
 }

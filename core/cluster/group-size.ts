@@ -9,6 +9,7 @@ import type { GroupMember, ScalingGroup } from "./ports/aws.ts";
 export interface GroupSizes {
   /** Leaves out the groups that do not exist. */
   read(names: readonly GroupName[]): Promise<SizedGroup[]>;
+  /** Not for a group with weights, whose sizes `read` has converted to instances. */
   setSize(name: GroupName, desiredCapacity: number): Promise<void>;
   /** Sets or clears scale-in protection. */
   protect(name: GroupName, ids: readonly InstanceId[], isProtected: boolean): Promise<void>;
@@ -21,7 +22,7 @@ export interface SizedGroup extends ScalingGroup {
   readonly zones: readonly string[];
   /** A digest of its launch template and instance types. */
   readonly launch: string;
-  /** The group's size counts vCPUs or other units instead of instances, so Drover does not change it. */
+  /** Auto Scaling counts the group's sizes in vCPUs or other units, so Drover does not change them. */
   readonly hasWeights: boolean;
   /** The group has a tag `nomad_autoscaler*`. The Nomad autoscaler writes such a tag at each scale-in. */
   readonly hasNomadAutoscaler?: true;
@@ -55,18 +56,20 @@ export async function lowerSize(
 ): Promise<{ readonly protection?: Protection; readonly isLowered?: true }> {
   const serving = group.members.filter(isInService);
   const unprotected = instanceIdsOf(serving.filter((each) => !each.protectedFromScaleIn));
-  if (!protection) return to === undefined ? {} : { protection: { ids: unprotected } };
+  // A group can get weights after Drover has raised its size.
+  const isWanted = to !== undefined && !group.hasWeights;
+  if (!protection) return isWanted ? { protection: { ids: unprotected } } : {};
   const { ids, loweredAt } = protection;
   if (!loweredAt) {
     const awaitingRelease = { protection: { ids, loweredAt: now } };
-    if (to === undefined || unprotected.some((id) => !ids.includes(id))) return awaitingRelease;
+    if (!isWanted || unprotected.some((id) => !ids.includes(id))) return awaitingRelease;
     await sizes.protect(group.name, unprotected, true);
     await sizes.setSize(group.name, to);
     return { ...awaitingRelease, isLowered: true };
   }
   const seconds = secondsBetween(loweredAt, now);
   const present = group.members.filter(countsTowardsSize).length;
-  const hasSurplus = present > group.desiredCapacity;
+  const hasSurplus = present > group.desiredCapacity && !group.hasWeights;
   if (seconds < (hasSurplus ? SURPLUS_SECONDS : LATE_LAUNCH_SECONDS)) return { protection };
   if (hasSurplus) await sizes.setSize(group.name, Math.min(present, group.maxSize));
   const protectedByDrover = serving.filter((each) => ids.includes(each.instanceId));

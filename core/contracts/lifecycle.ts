@@ -72,10 +72,16 @@ export function isHeldForDrain({ lifecycleState }: Member): boolean {
   return stage === "terminating" && (hooks === "before" || hooks === "waiting");
 }
 
-/** If one of these processes is suspended, Auto Scaling does not replace an instance completely. */
-export const NEEDED_PROCESSES: readonly string[] = [
-  "Launch",
-  "Terminate",
-  "HealthCheck",
-  "ReplaceUnhealthy",
-];
+/** Without this process, a replacement gets no requests from the group's load balancer. */
+export const REGISTERING_TARGETS = "AddToLoadBalancer";
+
+const REPLACING_PROCESSES = ["Launch", "Terminate", "HealthCheck", "ReplaceUnhealthy"];
+
+/** The suspended processes without which Auto Scaling does not replace an instance of the group completely. */
+export function suspendedForReplacement(group: {
+  readonly suspendedProcesses: readonly string[];
+  readonly loadBalancer?: object;
+}): string[] {
+  const needed = [...REPLACING_PROCESSES, ...(group.loadBalancer ? [REGISTERING_TARGETS] : [])];
+  return group.suspendedProcesses.filter((name) => needed.includes(name));
+}

@@ -213,6 +213,8 @@ export const HOOKS = { launch: "drover-launch", terminate: "drover-terminate" } 
 export const DRAIN_META_KEY = "drover";
 /** The Meta key of a drain whose instance an operator wants to keep. If that instance is left over, Drover only reports it. */
 export const KEEP_INSTANCE_META_KEY = "drover_keep_instance";
+/** The Meta key of a drain that leaves the system jobs running, since a load balancer still uses the instance. */
+export const KEEP_SYSTEM_JOBS_META_KEY = "drover_keep_system_jobs";
 
 /** The alias of the KMS key for parameters that rotate-tokens creates. */
 export function mirrorKeyAlias(deployment: string): string {

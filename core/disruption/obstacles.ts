@@ -1,6 +1,6 @@
 import type { ScalingGroup } from "../cluster/ports/aws.ts";
 import type { Subject } from "../cluster/subject.ts";
-import { isInService, NEEDED_PROCESSES } from "../contracts/lifecycle.ts";
+import { isInService, suspendedForReplacement } from "../contracts/lifecycle.ts";
 import { outage, serverOutage } from "../health/outage.ts";
 
 /**
@@ -21,7 +21,7 @@ export async function obstacleInGroup(subject: Subject): Promise<Obstacle | unde
   const { ports } = subject;
   const group = subject.group && (await ports.autoScaling.group(subject.group));
   if (!group) return { why: "Auto Scaling does not know the node's group" };
-  const suspended = group.suspendedProcesses.filter((name) => NEEDED_PROCESSES.includes(name));
+  const suspended = suspendedForReplacement(group);
   if (suspended.length > 0) {
     return {
       why: `group ${group.name} has suspended Auto Scaling processes: ${suspended.join(", ")}`,

@@ -4,13 +4,14 @@ import type { Surge } from "./roll.ts";
 type Maximum = NonNullable<Surge["maximum"]>;
 
 /**
- * Whether the group's maximum is still the one that a roll has raised. Any other value was set by the group's owner.
+ * Whether the group's maximum is still the one that a roll has raised. Any other value was set by the group's owner, and so
+ * was a maximum in weighted units.
  */
 export function isRaisedBy(
   maximum: Maximum | undefined,
-  { maxSize, deployedMaxSize }: SizedGroup,
+  { maxSize, deployedMaxSize, hasWeights }: SizedGroup,
 ): maximum is Maximum {
-  if (!maximum || maxSize <= maximum.from || maxSize > maximum.to) return false;
+  if (!maximum || hasWeights || maxSize <= maximum.from || maxSize > maximum.to) return false;
   // A tag records the deployed maximum. If the tag has changed, the owner has deployed a maximum, perhaps the very
   // value that the roll has set. The exception is a tag with the maximum from before the roll: that is only the tag's
   // first deployment.

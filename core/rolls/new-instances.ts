@@ -22,9 +22,7 @@ export function newInstancesOf(
   const present = before.filter(({ id }) => id && ids.has(id));
   const seen = new Set([...known, ...present.map(({ id }) => id)]);
   const arrived = [...ids].filter((id) => !seen.has(id));
-  const weights = staying.map(({ weight = 1 }) => weight);
-  const shortfall = weights.reduce((left, weight) => left - weight, desiredCapacity);
-  const length = Math.ceil(shortfall / Math.max(1, ...weights));
+  const length = desiredCapacity - staying.length;
   // A repeated launch keeps the time of the first attempt.
   const unfilled = before.filter((each) => each.state === "awaited" && !present.includes(each));
   const awaited = [...arrived, ...Array.from({ length }, () => undefined)].map(

@@ -8,7 +8,11 @@ import type {
 } from "../../core/cluster/ports/cluster.ts";
 import { isLive, isRunning, mayRunAgain } from "../../core/cluster/services.ts";
 import type { DrainPolicy } from "../../core/contracts/config/index.ts";
-import { DRAIN_META_KEY, KEEP_INSTANCE_META_KEY } from "../../core/contracts/names.ts";
+import {
+  DRAIN_META_KEY,
+  KEEP_INSTANCE_META_KEY,
+  KEEP_SYSTEM_JOBS_META_KEY,
+} from "../../core/contracts/names.ts";
 import { listed } from "../../core/contracts/util/text.ts";
 import { addSeconds, earlier, formatTime, secondsBetween } from "../../core/contracts/util/time.ts";
 import { beginsLate, canWait } from "../../core/disruption/plan.ts";
@@ -19,7 +23,12 @@ import {
   isDrainStartedByOperation,
   readAllocations,
 } from "../../core/nodes/node.ts";
-import type { Pass, Step, StepResult } from "../../core/nodes/pass.ts";
+import {
+  type Pass,
+  PERSIST_BEFORE_ACTING,
+  type Step,
+  type StepResult,
+} from "../../core/nodes/pass.ts";
 import { readmit } from "./admit.ts";
 import { deferForRuns, isDeferralOver, stopRuns } from "./batch-runs.ts";
 import {
@@ -30,9 +39,14 @@ import {
   noteDiskRisk,
   noteMovingSince,
   noteOtherNodes,
+  reopenDrain,
 } from "./state.ts";
+import { keepsSystemJobs, mustKeepSystemJobs, mustStopSystemJobs } from "./system-jobs.ts";
 
-/** Drains the node exactly once. A drain that already runs is adopted, and never extended. */
+/**
+ * Drains the node once, and again if that drain has left the system jobs to the terminate hook. A drain that already runs is adopted,
+ * and never extended.
+ */
 export const drain: DrainStep = {
   id: "drain",
   name: "drain",
@@ -87,12 +101,14 @@ export const wakeForBatchRuns: Step = {
 };
 
 async function ensureDrain(pass: DrainPass, node: NomadNode): Promise<StepResult> {
-  const { drain, movingSince } = pass.record.progress;
+  const { drain, movingSince, emptyAt } = pass.record.progress;
   if (drain) noteMovingSince(pass, node.lastDrain?.startedAt);
   if (node.drain) return pass.mode === "act" ? adoptRunningDrain(pass, node, node.drain) : next;
   // `movingSince` without `drain` means that Drover has cancelled its previous drain.
   if (drain ?? (!movingSince && isDrainStartedByOperation(pass, node)))
     return handleEndedDrain(pass, node);
+  if (emptyAt && mustStopSystemJobs(pass, node))
+    return forceDrain(pass, node, "stopped the system jobs");
   if (!canWait(pass.plan)) return startDrain(pass, node, "drained the node");
   if (isIn(pass, "failed", "evacuated")) return next;
   return (await readmit(pass)) ?? startDrain(pass, node, "drained the node");
@@ -120,6 +136,8 @@ async function adoptRunningDrain(
   if (by === "drover" && running.deadlineNanoseconds === 0 && !isVoluntary) {
     return startDrain(pass, node, "gave the drain a deadline");
   }
+  if (by === "drover" && mustStopSystemJobs(pass, node))
+    return startDrain(pass, node, "included the system jobs in the drain");
   if (known?.by !== by) recordFoundDrain(pass, node, by, startedAt, known?.forceAt);
   if (by === "operator") return stopInTime(pass, node);
   if (!forceAt || isVoluntary) return next;
@@ -161,6 +179,10 @@ async function handleEndedDrain(pass: DrainPass, node: NomadNode): Promise<StepR
   if (node.lastDrain?.status === "canceled" || node.eligible) {
     if (pass.plan.class === "forced") return stopInTime(pass, node);
     return finish("cancelled", "an operator cancelled the drain: its instance stays");
+  }
+  if (mustStopSystemJobs(pass, node)) {
+    reopenDrain(pass);
+    return again(0, PERSIST_BEFORE_ACTING);
   }
   if (!pass.record.progress.drain && node.lastDrain) {
     recordFoundDrain(pass, node, "drover", node.lastDrain.startedAt);
@@ -214,13 +236,16 @@ async function startDrain(
   const forDeadlineAt = drainDeadlineFor(pass, allocations);
   const dueAt = forceAt ?? drainEndsAt(forDeadlineAt, pass.now, policy, allocations);
   const endsAt = noDeadline ? dueAt : await deferForRuns(pass, node, dueAt);
-  const request = requestOf(pass, noDeadline ? undefined : endsAt);
+  const keepsSystem = await mustKeepSystemJobs(pass);
+  const request = requestOf(pass, noDeadline ? undefined : endsAt, keepsSystem);
   const until = request.deadlineNanoseconds < 0 ? "at once" : `until ${formatTime(endsAt)}`;
   const done = await pass.act(`${text}, ${noDeadline ? "without force" : until}`, () =>
     ports.nomad.drain(node.id, request),
   );
   if (done === "held back") return next;
   if (!done) return again(1, "the node has just left Nomad");
+  if (keepsSystem)
+    pass.saw("system jobs keep running until Auto Scaling has deregistered the instance");
   const started = {
     by: "drover",
     startedAt: pass.now,
@@ -244,12 +269,17 @@ async function startDrain(
 function requestOf(
   { record, policy, plan, now }: DrainPass,
   endsAt: Date | undefined,
+  keepsSystem: boolean,
 ): DrainRequest {
   const isKept = plan.action === "drain" && plan.holdUntil !== undefined;
   return {
     deadlineNanoseconds: endsAt ? deadlineNanoseconds(endsAt, now) : 0,
-    ignoreSystemJobs: policy.ignoreSystemJobs,
-    meta: { [DRAIN_META_KEY]: record.drainId, ...(isKept && { [KEEP_INSTANCE_META_KEY]: "true" }) },
+    ignoreSystemJobs: policy.ignoreSystemJobs || keepsSystem,
+    meta: {
+      [DRAIN_META_KEY]: record.drainId,
+      ...(isKept && { [KEEP_INSTANCE_META_KEY]: "true" }),
+      ...(keepsSystem && { [KEEP_SYSTEM_JOBS_META_KEY]: "true" }),
+    },
   };
 }
 
@@ -304,7 +334,11 @@ async function drainOthers(pass: DrainPass, node: NomadNode): Promise<void> {
     (each) => !isDownOrDisconnected(each) && each.id !== node.id,
   );
   const endsAt = drainEndsAt(record.deadlineAt, now, policy, []);
-  const request = requestOf(pass, drain.noDeadline ? undefined : endsAt);
+  const request = requestOf(
+    pass,
+    drain.noDeadline ? undefined : endsAt,
+    keepsSystemJobs(pass.node),
+  );
   for (const { id, name } of others) {
     const text = `drained ${name} (${id}), too, since it may be a client of the same instance`;
     await pass.act(text, () => pass.ports.nomad.drain(id, request));

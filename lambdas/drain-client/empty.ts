@@ -21,6 +21,7 @@ import { isOnlyTermination } from "./cordon.ts";
 import { deadlineNanoseconds, forceDrain } from "./drain.ts";
 import { judgeDownHost } from "./handover.ts";
 import { advance, type DrainPass, type DrainStep, isIn, noteHarm, noteRemaining } from "./state.ts";
+import { keepsSystemJobs } from "./system-jobs.ts";
 
 const TOO_NARROW =
   'so an empty list of allocations proves nothing: its policies need namespace "*" { capabilities = ["read-job"] }, and no narrower rule for another namespace';
@@ -76,6 +77,22 @@ export const awaitEmpty: DrainStep = {
     return result.kind === "again" && result.afterSeconds === 1 && hasWatched
       ? { ...result, afterSeconds: 0 }
       : result;
+  },
+};
+
+/** Holds the hook while the system jobs stop, if their drain has followed the one that emptied the node. */
+export const awaitSystemJobs: DrainStep = {
+  name: "wait for the system jobs",
+  needsNomad: true,
+  async run(pass) {
+    const { node, openHooks, instanceEnds } = pass;
+    const { drain, emptyAt } = pass.record.progress;
+    const isSecondDrain = drain && emptyAt && drain.startedAt >= emptyAt;
+    if (!node || !isSecondDrain || openHooks.length === 0 || instanceEnds) return next;
+    const allocations = skipHung(pass, await readAllocations(pass, node.id));
+    const remaining = allocations.filter((each) => isWaitedFor(each, pass));
+    if (remaining.length === 0) return next;
+    return waitOrGiveUp(pass, "system jobs have not stopped yet", describe(remaining));
   },
 };
 
@@ -171,7 +188,10 @@ async function checkAllocations(
       ? { ...result, afterSeconds: 1 }
       : result;
   }
-  pass.saw(isUnreachable ? PRESUMED_STOPPED : "empty: every allocation has stopped");
+  const stopped = keepsSystemJobs(pass.node)
+    ? "only system jobs are left"
+    : "empty: every allocation has stopped";
+  pass.saw(isUnreachable ? PRESUMED_STOPPED : stopped);
   const { now } = pass;
   // A hung or lost task is not waited for, but may still write.
   const isProven =
@@ -280,7 +300,7 @@ function isWaitedFor(allocation: Allocation, { node, policy, now, record }: Pass
   const isReplacedByHealing = record.intents.some(({ reason }) => reason === "replace");
   const isGivenUp = clientStatus === "lost" || (clientStatus === "unknown" && isReplacedByHealing);
   if (hasEnded(allocation)) return false;
-  if (jobType === "system" && policy.ignoreSystemJobs) return false;
+  if (jobType === "system" && (policy.ignoreSystemJobs || keepsSystemJobs(node))) return false;
   // Nomad can't stop an allocation whose start hangs. No task is running, and the replacement waits until the node is gone.
   const isUnwanted = allocation.desiredStatus !== "run" || record.progress.heal?.tasks?.isProbed;
   const hangs = clientStatus === "pending" && secondsBetween(changedAt, now) >= PENDING_SECONDS;

@@ -30,7 +30,7 @@ import {
 } from "./cordon.ts";
 import { decide } from "./decide.ts";
 import { drain, wakeForBatchRuns } from "./drain.ts";
-import { awaitEmpty } from "./empty.ts";
+import { awaitEmpty, awaitSystemJobs } from "./empty.ts";
 import type { DiskTerms } from "./evacuate.ts";
 import {
   awaitDisks,
@@ -141,6 +141,7 @@ const FORCED = [
   awaitEmpty,
   noteKills,
   awaitDisks(BEFORE_FORCED_END),
+  awaitSystemJobs,
   awaitSnapshot,
   completeHooks,
   followInstance,

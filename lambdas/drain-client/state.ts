@@ -67,7 +67,7 @@ export function advance(pass: DrainPass, evidence: Evidence): void {
 }
 
 /**
- * The only way to return to an earlier phase. The record keeps the harm to jobs, the cordon's owner, and whether a
+ * Returns to an earlier phase. The record keeps the harm to jobs, the cordon's owner, and whether a
  * request has been fulfilled.
  */
 export function reset(pass: DrainPass, to: "pending" | "cordoned"): void {
@@ -83,6 +83,17 @@ export function reset(pass: DrainPass, to: "pending" | "cordoned"): void {
     arrivedAt: undefined,
     cutShort: undefined,
   });
+  deriveDeadline(pass);
+}
+
+/**
+ * Lets a second drain stop the system jobs, with a deadline of its own. The evidence about the other allocations stays, and with it
+ * the final snapshot.
+ */
+export function reopenDrain(pass: DrainPass): void {
+  const { movingSince, drain } = pass.record.progress;
+  forgetAttempt(pass);
+  write(pass, { movingSince: movingSince ?? drain?.startedAt ?? pass.now, drain: undefined });
   deriveDeadline(pass);
 }
 

@@ -44,7 +44,7 @@ import type { NodeRecord } from "../../core/nodes/record.ts";
 export interface SurveyedGroup {
   readonly name: GroupName;
   readonly members: readonly GroupInstance[];
-  /** Its desired capacity, and how much of that is healthy and in service: instances, or their weights. */
+  /** Its desired capacity, and how many instances are healthy and in service. */
   readonly desired: number;
   readonly serving: number;
   /** Like `serving`, with all instances that are not terminating. */

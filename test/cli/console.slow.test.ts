@@ -190,7 +190,7 @@ describe("what the console shows", () => {
     for (const instance of group?.Instances ?? []) instance.WeightedCapacity = "2";
     expect(shown(cluster).tone).toBe("ok");
     for (const instance of group?.Instances ?? []) instance.LifecycleState = "Pending:Wait";
-    expect(shown(cluster).sentence).toContain("0 of 6");
+    expect(shown(cluster).sentence).toContain("0 of 3");
   });
 
   it("is not green while Nomad can't place a job", async () => {

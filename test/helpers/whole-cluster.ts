@@ -4,6 +4,7 @@ import { describe } from "../../cli/init/new-cluster.ts";
 import { introductionsPath, nomadDatacenter } from "../../core/contracts/config/cluster.ts";
 import { machineHooksOf } from "../../core/contracts/config/hooks.ts";
 import { functionsOf } from "../../core/contracts/config/index.ts";
+import { INGRESS_TIMINGS } from "../../core/contracts/config/ingress-and-metrics.ts";
 import { nodePoolOf } from "../../core/contracts/config/pools.ts";
 import {
   keptMountsOf,
@@ -139,7 +140,8 @@ export function setPoolImage(world: ServerCluster, pool: string, image: MachineI
 export function createPools(world: ServerCluster, hooksOf = machineHooksOf): void {
   const { config, aws, group } = world;
   startBackups(world);
-  for (const { name, minSize, maxSize, spotPercent, zone } of config.cluster.pools) {
+  for (const pool of config.cluster.pools) {
+    const { name, minSize, maxSize, spotPercent, zone } = pool;
     const { launchTemplate } = aws.autoScaling.createGroup({
       ...{ name: `${config.name}-${name}`, zones: zone ? [config.region + zone] : group.zones },
       // Only a pool with a kept volume has a zone.
@@ -147,6 +149,9 @@ export function createPools(world: ServerCluster, hooksOf = machineHooksOf): voi
       maxSize: zone ? SIZE_WITH_STANDBY : maxSize,
       template: { spot: spotPercent === 100 },
       hooks: hooksOf(zone ? "kept" : "clients"),
+      ...(nodePoolOf(pool) === config.platform?.ingress?.pool && {
+        targetGroup: { deregistrationDelaySeconds: INGRESS_TIMINGS.deregistrationSeconds },
+      }),
     });
     // CloudFormation names a version.
     launchTemplate.pinned = 1;

@@ -30,13 +30,6 @@ it.each([
     [awaited()],
   ],
   ["nothing once the group has shrunk", 1, [], [awaited(undefined, THEN)], []],
-  [
-    "instances by their weights",
-    9,
-    [member("a", { weight: 4 })],
-    [healthy("a")],
-    [healthy("a"), awaited()],
-  ],
 ])("a roll counts %s", (_, desiredCapacity, others, before, after) => {
   const group = { desiredCapacity, members: [member("old"), ...others] };
   expect(newInstancesOf(group, ["old"], before, NOW)).toEqual(after);

@@ -1,3 +1,4 @@
+import { readScalingGroup } from "../../core/clients/aws/scaling-group.ts";
 import { arrivalOf } from "../../core/cluster/arrival.ts";
 import { kindOfAlarm } from "../../core/contracts/alarms.ts";
 import { isServersGroup } from "../../core/contracts/config/cluster.ts";
@@ -184,11 +185,10 @@ function isBooting(
  */
 export function* shortages({ config, sources }: Cluster): Iterable<string> {
   for (const group of sources.groups.fresh ?? []) {
-    const { AutoScalingGroupName: name = "", DesiredCapacity: desired = 0, Instances = [] } = group;
-    const capacity = (...stages: Lifecycle["stage"][]) =>
-      Instances.filter(({ LifecycleState }) =>
-        stages.includes(lifecycleOf(LifecycleState).stage),
-      ).reduce((sum, { WeightedCapacity = 1 }) => sum + Number(WeightedCapacity), 0);
+    const { name, desiredCapacity: desired, members } = readScalingGroup(group);
+    const capacity = (...stages: Lifecycle["stage"][]): number =>
+      members.filter(({ lifecycleState }) => stages.includes(lifecycleOf(lifecycleState).stage))
+        .length;
     const serving = capacity("in-service");
     const moving =
       serving === 0 || isServersGroup(config, name) ? 0 : capacity("launching", "terminating");

@@ -25,11 +25,11 @@ import type {
 } from "../../cluster/ports/aws.ts";
 import { isPattern, selects } from "../../contracts/config/group-names.ts";
 import type { TerminateHook } from "../../contracts/config/hooks.ts";
-import { GroupName, InstanceId } from "../../contracts/ids.ts";
+import { GroupName, type InstanceId } from "../../contracts/ids.ts";
 import { oneLine } from "../../contracts/util/text.ts";
-import { readVersionsTag } from "../../contracts/versions.ts";
 import { type Clock, PortError } from "../../engine/ports/index.ts";
 import { type BatchScheduler, inBatches, TtlCache } from "../cache.ts";
+import { readScalingGroup } from "./scaling-group.ts";
 import { chunksOf, isValidationError, NO_SUCH_GROUP, sdkCall, sdkCallOr } from "./sdk.ts";
 
 const SYSTEM = "auto-scaling";
@@ -288,39 +288,6 @@ export async function listGroups(
     });
   }
   return found;
-}
-
-/** Converts the SDK's Auto Scaling group. */
-export function readScalingGroup(group: AutoScalingGroup): ScalingGroup {
-  const { MinSize = 0, DesiredCapacity = 0, Instances = [], SuspendedProcesses = [] } = group;
-  return {
-    name: GroupName.parse(group.AutoScalingGroupName),
-    minSize: MinSize,
-    maxSize: group.MaxSize ?? 0,
-    desiredCapacity: DesiredCapacity,
-    suspendedProcesses: SuspendedProcesses.flatMap(({ ProcessName }) => ProcessName ?? []),
-    versions: readVersionsTag(group.Tags),
-    members: Instances.map((instance) => ({
-      instanceId: InstanceId.parse(instance.InstanceId),
-      lifecycleState: instance.LifecycleState ?? "unknown",
-      zone: instance.AvailabilityZone ?? "unknown",
-      healthy: instance.HealthStatus === "Healthy",
-      protectedFromScaleIn: instance.ProtectedFromScaleIn === true,
-      ...(instance.WeightedCapacity && { weight: Number(instance.WeightedCapacity) }),
-    })),
-  };
-}
-
-/** Whether an instance can count as more than one unit of the group's desired capacity. */
-export function hasWeights({
-  DesiredCapacityType = "units",
-  MixedInstancesPolicy,
-}: AutoScalingGroup): boolean {
-  const overrides = MixedInstancesPolicy?.LaunchTemplate?.Overrides ?? [];
-  return (
-    DesiredCapacityType !== "units" ||
-    overrides.some(({ WeightedCapacity = "1" }) => WeightedCapacity !== "1")
-  );
 }
 
 /** The statuses of an unfinished refresh. */

@@ -7,7 +7,8 @@ import {
 } from "@aws-sdk/client-auto-scaling";
 import type { GroupSizes } from "../../cluster/group-size.ts";
 import { MAX_SIZE_TAG } from "../../contracts/names.ts";
-import { hasWeights, listGroups, readScalingGroup } from "./auto-scaling.ts";
+import { listGroups } from "./auto-scaling.ts";
+import { hasWeights, readScalingGroup } from "./scaling-group.ts";
 import { chunksOf, sdkCall } from "./sdk.ts";
 
 /** The most ids that SetInstanceProtection takes. */
@@ -22,7 +23,6 @@ export function createGroupSizes(client: AutoScalingClient): GroupSizes {
         const launch = [LaunchTemplate, LaunchConfigurationName, MixedInstancesPolicy];
         return {
           ...readScalingGroup(group),
-          maxSize: group.MaxSize ?? 0,
           deployedMaxSize:
             Number(group.Tags?.find(({ Key }) => Key === MAX_SIZE_TAG)?.Value) || undefined,
           zones: group.AvailabilityZones ?? [],

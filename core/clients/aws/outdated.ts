@@ -15,8 +15,9 @@ import { type GroupName, InstanceId } from "../../contracts/ids.ts";
 import { isInService } from "../../contracts/lifecycle.ts";
 import type { Clock } from "../../engine/ports/index.ts";
 import { cachedFor, RECENT_SECONDS } from "../cache.ts";
-import { listGroups, readScalingGroup } from "./auto-scaling.ts";
+import { listGroups } from "./auto-scaling.ts";
 import { GROUP_TAG } from "./ec2.ts";
+import { readScalingGroup } from "./scaling-group.ts";
 import { sdkCall } from "./sdk.ts";
 
 /** Compares the instances of groups with what their groups launch now. */

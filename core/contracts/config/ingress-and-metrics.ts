@@ -146,6 +146,8 @@ export const INGRESS_TIMINGS = {
   /** The fastest health check that the load balancer allows. It detects a change within 10 s. */
   checkSeconds: 5,
   checksInARow: 2,
+  /** Auto Scaling waits for it before the terminate hook begins, so the default of five minutes would delay drains. */
+  deregistrationSeconds: 60,
   /** After SIGTERM, Traefik fails the health check but keeps accepting requests for this long. */
   acceptSeconds: 15,
   /**

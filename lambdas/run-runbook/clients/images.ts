@@ -13,7 +13,7 @@ import {
   type ResponseLaunchTemplateData,
 } from "@aws-sdk/client-ec2";
 import { GetParametersCommand, type SSMClient } from "@aws-sdk/client-ssm";
-import { listGroups, readScalingGroup } from "../../../core/clients/aws/auto-scaling.ts";
+import { listGroups } from "../../../core/clients/aws/auto-scaling.ts";
 import { readImageDates, terminateInstances } from "../../../core/clients/aws/ec2.ts";
 import {
   isInstanceTypeRemoved,
@@ -21,6 +21,7 @@ import {
   machineOf,
   templateOfInstance,
 } from "../../../core/clients/aws/outdated.ts";
+import { readScalingGroup } from "../../../core/clients/aws/scaling-group.ts";
 import { sdkCall } from "../../../core/clients/aws/sdk.ts";
 import { PortError } from "../../../core/engine/ports/index.ts";
 import type { Images } from "../run.ts";

@@ -28,10 +28,11 @@ import {
   readInstance,
   readStatus,
 } from "../../../core/clients/aws/ec2.ts";
+import { readScalingGroup } from "../../../core/clients/aws/scaling-group.ts";
 import { sdkCall } from "../../../core/clients/aws/sdk.ts";
 import { TtlCache } from "../../../core/clients/cache.ts";
 import type { GroupInstance } from "../../../core/cluster/ports/aws.ts";
-import { GroupName, InstanceId } from "../../../core/contracts/ids.ts";
+import { type GroupName, InstanceId } from "../../../core/contracts/ids.ts";
 import { isInService, isTerminating } from "../../../core/contracts/lifecycle.ts";
 import type { Clock } from "../../../core/engine/ports/index.ts";
 import type {
@@ -64,16 +65,10 @@ export function createSweepGroupsClient(client: AutoScalingClient): SweepGroupsC
 
 async function readGroup(
   client: AutoScalingClient,
-  {
-    AutoScalingGroupName,
-    DesiredCapacity: desired = 0,
-    Instances = [],
-    MaxSize,
-    Status,
-    WarmPoolConfiguration: warmPool,
-  }: AutoScalingGroup,
+  described: AutoScalingGroup,
 ): Promise<SurveyedGroup> {
-  const name = GroupName.parse(AutoScalingGroupName);
+  const { Instances = [], MaxSize, Status, WarmPoolConfiguration: warmPool } = described;
+  const { name, desiredCapacity: desired, maxSize } = readScalingGroup(described);
   const pooled = warmPool ? await readWarmPool(client, name) : [];
   // An instance that is moving between the warm pool and the group can be in both lists.
   const members = new Map(
@@ -83,16 +78,15 @@ async function readGroup(
     }),
   );
   const capacityOf = (counts: (member: GroupInstance) => boolean): number =>
-    Instances.filter(
-      (each) => counts(readMember(name, each)) && each.HealthStatus !== "Unhealthy",
-    ).reduce((sum, { WeightedCapacity = "1" }) => sum + Number(WeightedCapacity), 0);
+    Instances.filter((each) => counts(readMember(name, each)) && each.HealthStatus !== "Unhealthy")
+      .length;
   return {
     name,
     members: [...members.values()],
     desired,
     serving: capacityOf(isInService),
     launched: capacityOf((member) => !isTerminating(member)),
-    maxSize: MaxSize ?? desired,
+    maxSize,
     isClosed: MaxSize === 0 || Boolean(Status),
   };
 }

@@ -70,14 +70,19 @@ export function drainContract(cluster: () => Cluster): void {
       await cluster().until(async () => (await statusOf("contract-stubborn")) === "complete", 20);
     });
 
-    test("leave system tasks alone when told to", async () => {
+    test("leave system tasks alone when told to, until a second drain replaces the Meta", async () => {
       const { nomad, node, statusOf, isOver } = await run({ id: "contract-kept", type: "system" });
-      await nomad.drain(node.id, request(60, {}, true));
+      await nomad.drain(node.id, request(60, { drover: "k", first: "true" }, true));
       await cluster().until(isOver, 15);
       expect(await allocationsOf(nomad, node, "contract-kept")).toMatchObject([
         { clientStatus: "running", desiredStatus: "run" },
       ]);
       expect(await statusOf("contract-kept")).toBe("running");
+      expect((await nomad.node(node.id))?.lastDrain?.meta).toEqual({ drover: "k", first: "true" });
+
+      await nomad.drain(node.id, request(-1e-9, { drover: "k" }));
+      await cluster().until(async () => (await statusOf("contract-kept")) === "complete", 20);
+      expect((await nomad.node(node.id))?.lastDrain?.meta).toEqual({ drover: "k" });
     });
 
     test("below zero stop everything at once", async () => {

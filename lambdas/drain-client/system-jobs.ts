@@ -1,0 +1,36 @@
+import { orUnread } from "../../core/cluster/failed-calls.ts";
+import type { NomadNode } from "../../core/cluster/ports/cluster.ts";
+import { KEEP_SYSTEM_JOBS_META_KEY } from "../../core/contracts/names.ts";
+import { canWait, hasForcedReason } from "../../core/disruption/plan.ts";
+import type { DrainPass } from "./state.ts";
+
+// Auto Scaling deregisters an instance from its load balancer only when the termination begins, and starts the terminate hook
+// after the deregistration delay. An ingress that is a system job has to serve until then.
+
+/**
+ * Whether a drain that begins now leaves the system jobs running. A drain that keeps its instance stops them, unless Auto
+ * Scaling would replace the instance for failing the load balancer's check.
+ */
+export async function mustKeepSystemJobs(pass: DrainPass): Promise<boolean> {
+  const { plan, policy, policies, ports, group, record } = pass;
+  if (!group || hasForcedReason(record)) return false;
+  if (policy.ignoreSystemJobs || policies.disruption.keptMounts) return false;
+  const reading = ports.autoScaling.group(group);
+  const found = await (canWait(plan) ? reading : orUnread(pass, reading));
+  // A drain with a deadline from AWS can't wait for the answer. Without a load balancer, the system jobs only stop later.
+  if (!found) return true;
+  const keepsInstance = plan.action === "drain" && plan.class !== "forced";
+  return keepsInstance
+    ? found.loadBalancer?.replacesFailingTargets === true
+    : Boolean(found.loadBalancer);
+}
+
+/** Whether the node's latest drain leaves its system jobs to the terminate hook. */
+export function keepsSystemJobs(node: NomadNode | undefined): boolean {
+  return node?.lastDrain?.meta[KEEP_SYSTEM_JOBS_META_KEY] !== undefined;
+}
+
+/** Whether a terminate hook or a warning from EC2 has followed such a drain, so that the node has to be drained again. */
+export function mustStopSystemJobs({ record, instanceEnds }: DrainPass, node: NomadNode): boolean {
+  return keepsSystemJobs(node) && hasForcedReason(record) && !instanceEnds;
+}
