@@ -4,7 +4,12 @@ import type { Group } from "../../core/contracts/config/groups.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
 import { HOOKS } from "../../core/contracts/names.ts";
 import { type Result, runCheck, wrong } from "../doctor/finding.ts";
-import { checkAgents, checkSettings, checkTerminateHook } from "../doctor/surroundings.ts";
+import {
+  checkAgents,
+  checkProtection,
+  checkSettings,
+  checkTerminateHook,
+} from "../doctor/surroundings.ts";
 import { UPGRADE_NOMAD } from "../doctor/versions.ts";
 import { print } from "../output.ts";
 
@@ -27,8 +32,11 @@ export async function printSummary(
     return found
       .flat()
       .filter(({ state }) => state !== "ok")
-      .map(({ about, text, fix }) => `${about}: ${text}${fix ? `\n  ${fix}` : ""}`);
+      .map((result) => describe(result.about, result));
   }
+  const protections = described.flatMap((group) =>
+    checkProtection(group).map((note) => describe(group.AutoScalingGroupName ?? "", note)),
+  );
   const healing = ["set heal.enabled: true for each group", ...(isTooOld ? [UPGRADE_NOMAD] : [])];
   const missingFor = {
     "drain a node before Auto Scaling terminates it": await faults(async (group) => [
@@ -49,6 +57,7 @@ export async function printSummary(
           .filter(({ AutoScalingGroupName }) => AutoScalingGroupName === group.name)
           .flatMap((found) => checkSettings(group, config, found)),
       )),
+      ...protections,
     ],
     "replace a node on which tasks crash or fail their checks": [
       ...healing,
@@ -72,4 +81,8 @@ export async function printSummary(
     print(missing.length > 0 ? `  not yet ${action}:` : `  ${action}`);
     for (const line of missing.flatMap((each) => each.split("\n"))) print(`      ${line}`);
   }
+}
+
+function describe(about: string, { text, fix }: Result): string {
+  return `${about}: ${text}${fix ? `\n  ${fix}` : ""}`;
 }

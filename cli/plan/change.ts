@@ -69,6 +69,8 @@ export interface Facts {
     | undefined;
   /** For a new deployment: the names of the other deployments in its Region. */
   readonly neighbours?: readonly string[] | undefined;
+  /** The other deployments that already manage a group which this deployment is about to take. */
+  readonly otherManagers?: readonly string[] | undefined;
   /** For a new deployment: an IAM role that it needs, and that exists already. */
   readonly takenRole?: string | undefined;
 }

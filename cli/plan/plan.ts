@@ -18,7 +18,7 @@ import type { FactsWithRemains } from "./remains.ts";
 import { compareResources } from "./resources.ts";
 import { findRetained, findUnchecked, needingImport, type Retained } from "./retained.ts";
 import { findIneffectiveRotations } from "./rotations.ts";
-import { anotherDeployment, judgeQualifier } from "./rules/index.ts";
+import { anotherDeployment, judgeQualifier, judgeSharedGroups } from "./rules/index.ts";
 import { compareSizes, warnOfUnreadSizes } from "./sizes.ts";
 import { withDeployedPlugins } from "./storage.ts";
 import { planTransition, type Transition } from "./transition.ts";
@@ -106,6 +106,7 @@ function compare(
   const changes = withNewWarnings(
     [
       ...fields,
+      ...judgeSharedGroups(facts),
       ...compareSizes(comparison),
       ...compareSoftware(comparison),
       ...compareKeptPools(comparison),
@@ -174,6 +175,7 @@ function planWithoutDeployedConfig(
     [],
   );
   changes.push(
+    ...judgeSharedGroups(facts),
     ...compareQualifiers(stacks, wanted.config),
     ...judgeRebuild(wanted.config, stacks, facts),
     ...findIneffectiveRotations(wanted.config),

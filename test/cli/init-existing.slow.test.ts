@@ -287,6 +287,16 @@ describe("the last lines", () => {
     ]);
   });
 
+  it.each([false, true])(
+    "name a group that protects all new instances: %s",
+    async (protectsNewInstances) => {
+      const { init } = await existingCluster({ ...group(), protectsNewInstances });
+      const note =
+        /not yet replace a node that stays unhealthy.*protects all new instances from scale-in/s;
+      expect(note.test((await init()).stdout)).toBe(protectsNewInstances);
+    },
+  );
+
   it("say what is missing for the rest", async () => {
     const instances = ["i-0123456789abcdef0"];
     const { init, cluster } = await existingCluster({

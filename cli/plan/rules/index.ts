@@ -3,7 +3,16 @@ import { functionsOf } from "../../../core/contracts/config/index.ts";
 import { notifiedEmails } from "../../../core/contracts/config/notifications.ts";
 import { memoryOf } from "../../../core/contracts/config/size.ts";
 import { listed } from "../../../core/contracts/util/text.ts";
-import { type Effect, type Rules, refused, safe, warning } from "../change.ts";
+import {
+  type Change,
+  confirm,
+  type Effect,
+  type Facts,
+  type Rules,
+  refused,
+  safe,
+  warning,
+} from "../change.ts";
 import { ACCESS } from "./access.ts";
 import { judgeAddedGroup, judgeKeptHook, judgeRemovedGroup } from "./automation.ts";
 import { CLUSTER, NEW_CLUSTER } from "./cluster.ts";
@@ -150,6 +159,16 @@ export function anotherDeployment(others: readonly string[]): Effect {
   return warning(
     `This is a new, empty deployment beside ${listed(others)}, which keeps running and costing money. Two deployments can't share the domain of an ingress.`,
   );
+}
+
+/** Two deployments complete the same hook, so even a deployment in the mode observe ends the other's drains. */
+export function judgeSharedGroups({ otherManagers = [] }: Facts): Change[] {
+  if (otherManagers.length === 0) return [];
+  const others = listed(otherManagers);
+  const effect = confirm(
+    `A group of this file is already managed by ${others}. Each deployment would complete its terminate hook, also in the mode observe, so instances can end before their drain. Take the group out of one file, or destroy ${others} straight after this deployment.`,
+  );
+  return [{ path: "groups", edit: `shared with ${others}`, ...effect }];
 }
 
 /** @returns undefined if the qualifier stays. */

@@ -168,6 +168,6 @@ it("a new deployment learns of its neighbours, and of a role with its name", asy
     StackName ? fail("ValidationError", "does not exist") : { Stacks };
   expect(await read({ DescribeStacks })).toEqual({
     stacks: [],
-    facts: { neighbours: ["trial"], takenRole: "shop-sweep" },
+    facts: { neighbours: ["trial"], takenRole: "shop-sweep", otherManagers: ["trial"] },
   });
 });
