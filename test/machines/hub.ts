@@ -25,7 +25,7 @@ import { issueBy, newAuthority } from "../../local/vault/pki.ts";
 import { resources, userDataOf } from "./aws/assembly.ts";
 import { startDns } from "./aws/dns.ts";
 import { startFunctions } from "./aws/functions.ts";
-import { startLoadBalancer } from "./aws/load-balancer.ts";
+import { startLoadBalancer, targetGroupOfIngress } from "./aws/load-balancer.ts";
 import { answerLogs, isForLogs, startLogs } from "./aws/logs.ts";
 import { answerPull } from "./aws/registry.ts";
 import { answerS3, isForS3 } from "./aws/s3.ts";
@@ -246,6 +246,7 @@ function createGroups(isWanted = (_group: string) => true): void {
       ),
       launchesFirst: group.InstanceMaintenancePolicy?.MinHealthyPercentage === 100,
       template: templateOf(group),
+      targetGroup: group.TargetGroupARNs && targetGroupOfIngress(),
       hooks: group.LifecycleHookSpecificationList.map((hook) => ({
         name: hook.LifecycleHookName,
         transition: hook.LifecycleTransition.split("_").at(-1).toLowerCase(),

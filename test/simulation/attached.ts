@@ -1,8 +1,10 @@
 import fc from "fast-check";
+import { KEEP_INSTANCE_META_KEY } from "../../core/contracts/names.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { coverageOf } from "../helpers/attached.ts";
+import { INGRESS } from "../helpers/load-balancer.ts";
 import type { Setting } from "./setting.ts";
-import type { Broken, Invariant, World } from "./world.ts";
+import { type Broken, type Invariant, UNMANAGED, type World } from "./world.ts";
 
 export const asFound: fc.Arbitrary<Setting["asFound"]> = fc.record({
   isNamedAfterHost: fc.constantFrom(true, true, true, false),
@@ -14,6 +16,64 @@ export const asFound: fc.Arbitrary<Setting["asFound"]> = fc.record({
     },
   ),
 });
+
+/**
+ * Gives the cluster the settings of a team's own group. They follow from the seed, and draw nothing, so the rest of each story
+ * stays as it is.
+ */
+export function withGroupSettings(setting: Setting): Setting {
+  const share = (divisor: number, count: number) => Math.floor(setting.seed / divisor) % count;
+  const loadBalancer = [
+    { delaySeconds: 300, healthCheckType: "EC2" },
+    { delaySeconds: 30, healthCheckType: "ELB" },
+  ][share(1, 5)];
+  const asFound = {
+    ...setting.asFound,
+    loadBalancer,
+    weight: [4][share(5, 4)],
+    protectsForSeconds: [1_200][share(20, 7)],
+    unmanagedNodes: [2][share(140, 4)],
+  };
+  return { ...setting, asFound, jobs: [...setting.jobs, ...(loadBalancer ? [INGRESS] : [])] };
+}
+
+export const GROUP_INVARIANTS: Readonly<Record<string, Invariant>> = {
+  "no drain stops the ingress of a registered target": { watch: ingressStopped },
+  "no protected instance is replaced by choice": { watch: protectionOverridden },
+  "no size of a group with weights is set": {
+    watch: ({ between, setting }, broken) =>
+      between.add((carryOut, name, args) => {
+        if (setting.asFound?.weight && /[.]set(Size|Maximum)$/.test(name))
+          broken(`${name} ${args}`);
+        return carryOut();
+      }),
+  },
+};
+
+/** EC2's own deadline allows it. So does a drain that keeps its instance, unless Auto Scaling would replace the instance for that. */
+function ingressStopped(world: World, broken: Broken): void {
+  const { loadBalancer } = world.setting.asFound ?? {};
+  if (!loadBalancer) return;
+  world.between.add((carryOut, name, [nodeId, request]) => {
+    const id = name === "nomad.drain" && !request.ignoreSystemJobs && world.instanceOf(nodeId);
+    if (!id || !world.group.members.get(id)?.target || world.touched.has(id)) return carryOut();
+    const { rebalance, health } = world.setting;
+    const mayKeep = request.meta[KEEP_INSTANCE_META_KEY] || [rebalance, health].includes("drain");
+    const isAllowed = mayKeep && loadBalancer.healthCheckType === "EC2";
+    if (!isAllowed && !world.isTakenByEc2(id)) broken(`${id} is ${world.lifecycleState(id)}`);
+    return carryOut();
+  });
+}
+
+function protectionOverridden(world: World, broken: Broken): void {
+  world.between.add((carryOut, name, [id]) => {
+    const { protectsNewInstances, members } = world.group;
+    const isProtected = protectsNewInstances && members.get(id)?.protectedFromScaleIn;
+    if (isProtected && world.isServing(id) && world.findNode(id) && world.endsInstance(name, id))
+      broken(id);
+    return carryOut();
+  });
+}
 
 /** An instance may lack a node for ten minutes, and two sweeps may pass until one has seen that begin and end. */
 const UNREPORTED_SECONDS = 720;
@@ -41,6 +101,7 @@ export const COVERAGE_INVARIANTS: Readonly<Record<string, Invariant>> = {
 function serving(world: World): string[] {
   const members = world.cluster.aws.autoScaling
     .groups()
+    .filter(({ name }) => name !== UNMANAGED)
     .flatMap(({ members }) => [...members.keys()]);
   return members.filter((id) => world.isServing(id));
 }

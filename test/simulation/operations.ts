@@ -135,13 +135,14 @@ function forgeEvent(world: World, id: string, sample: object, when: Date) {
 export const OPERATIONS: Readonly<Record<string, fc.Arbitrary<Happening>>> = {
   "scale in": fc.constant((world) => {
     const { group } = world;
-    if (group.desiredCapacity <= LEAST_INSTANCES) return undefined;
-    world.cluster.aws.autoScaling.setDesiredCapacity(GROUP, group.desiredCapacity - 1);
+    const { weight = 1 } = group;
+    if (group.desiredCapacity <= LEAST_INSTANCES * weight) return undefined;
+    world.cluster.aws.autoScaling.setDesiredCapacity(GROUP, group.desiredCapacity - weight);
     return `the group is scaled in to ${group.desiredCapacity}`;
   }),
   "scale out": fc.constant((world) => {
     if (world.group.desiredCapacity === world.group.maxSize) return undefined;
-    world.launch();
+    world.launch(world.group.weight);
     return `the group is scaled out to ${world.group.desiredCapacity}`;
   }),
   "terminate in group": toServing((world, id) => {
@@ -241,6 +242,8 @@ export const OPERATIONS: Readonly<Record<string, fc.Arbitrary<Happening>>> = {
     return "EC2 recommends to replace every instance";
   }),
   "warm pool": fc.constant((world) => {
+    // Auto Scaling allows no warm pool beside weights.
+    if (world.group.weight) return undefined;
     const maxPreparedCapacity = world.group.desiredCapacity;
     world.cluster.aws.autoScaling.putWarmPool(GROUP, { maxPreparedCapacity, reuseOnScaleIn: true });
     return "an operator gives the group a warm pool, into which a scale-in returns instances";

@@ -54,6 +54,16 @@ export interface Setting {
     readonly withoutLaunchHook?: { readonly bootSeconds: number };
     /** More groups, each in a node pool of its own, and whether the file names that pool. */
     readonly pools: readonly { readonly instances: number; readonly isInFile: boolean }[];
+    /** The group has a target group, and a system job as its ingress. */
+    readonly loadBalancer?:
+      | { readonly delaySeconds: number; readonly healthCheckType: "EC2" | "ELB" }
+      | undefined;
+    /** How many units of the group's sizes an instance counts. */
+    readonly weight?: number | undefined;
+    /** The group protects all instances from scale-in, until the team ends that after so many seconds. */
+    readonly protectsForSeconds?: number | undefined;
+    /** The size of a group in the same node pool that the file lacks. */
+    readonly unmanagedNodes?: number | undefined;
   };
 }
 

@@ -2,7 +2,7 @@ import fc from "fast-check";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { plusSeconds } from "../../local/clock.ts";
 import { decisionsOf } from "../helpers/scaling.ts";
-import { asFound, COVERAGE_INVARIANTS } from "./attached.ts";
+import { asFound, COVERAGE_INVARIANTS, GROUP_INVARIANTS, withGroupSettings } from "./attached.ts";
 import { CAPACITY_INVARIANTS, CAPACITY_OPERATIONS } from "./capacity.ts";
 import { COINCIDENCES } from "./coincidences.ts";
 import {
@@ -102,7 +102,10 @@ const capacityStory: fc.Arbitrary<Story> = fc
 /** The same in a team's own cluster, with host names and several node pools. */
 const attachedStory: fc.Arbitrary<Story> = fc
   .tuple(story, asFound)
-  .map(([{ setting, scenes }, asFound]) => ({ setting: { ...setting, asFound }, scenes }));
+  .map(([{ setting, scenes }, asFound]) => ({
+    setting: withGroupSettings({ ...setting, asFound }),
+    scenes,
+  }));
 
 /** All functions together, with the configuration of a new cluster. */
 const convergenceStory: fc.Arbitrary<Story> = fc
@@ -327,6 +330,7 @@ function invariantsOf({ setting }: World): [string, Invariant][] {
   return Object.entries({
     ...INVARIANTS,
     ...COVERAGE_INVARIANTS,
+    ...GROUP_INVARIANTS,
     ...ALARM_INVARIANTS,
     ...(setting.capacity && CAPACITY_INVARIANTS),
   });

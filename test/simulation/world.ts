@@ -6,6 +6,7 @@ import type { RunItem } from "../../core/contracts/stored/run-item.ts";
 import { RUNS_PARTITION } from "../../core/contracts/stored/table.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
 import type { ScalePorts } from "../../lambdas/scale-pools/ports.ts";
+import { GROUP_TAG } from "../../local/aws/auto-scaling/group.ts";
 import type { BusEvent } from "../../local/aws/event-bridge.ts";
 import { delayReads } from "../../local/aws/late-reads.ts";
 import { plusSeconds } from "../../local/clock.ts";
@@ -18,6 +19,7 @@ import { AS_FOUND, giveConsulAgentsTokens } from "../helpers/attached.ts";
 import { type AroundCall, aroundPortCalls, Crashes } from "../helpers/crash.ts";
 import { Delays } from "../helpers/delays.ts";
 import { Launches, type Sweeping, startSweeping, TERMINATE_HOOK } from "../helpers/launches.ts";
+import { attachLoadBalancer } from "../helpers/load-balancer.ts";
 import { runOf, startRunbooks } from "../helpers/runbooks.ts";
 import { startScaling } from "../helpers/scaling.ts";
 import { GROUP } from "../helpers/scenario.ts";
@@ -26,6 +28,9 @@ import { policiesFor, type Setting, SITE } from "./setting.ts";
 
 /** From the weakest to the strongest. */
 export const ACTIONS: readonly NodeAction[] = ["ignore", "cordon", "drain", "replace"];
+
+/** A group in the same node pool that Drover's file lacks. */
+export const UNMANAGED = "unmanaged";
 
 /** Says how an invariant is broken. */
 export type Broken = (how: string) => void;
@@ -172,6 +177,9 @@ export class World extends Launches {
         template: { spot: setting.spot },
         launchesFirst: setting.launchesFirst,
         retainOnAbandon: setting.retained !== undefined,
+        weight: asFound?.weight,
+        protectsNewInstances: asFound?.protectsForSeconds !== undefined,
+        ...(asFound?.loadBalancer && { healthCheckGraceSeconds: 300 }),
         ...setting.capacity,
         ...(setting.isFromInit && { zones: ["eu-central-1a", "eu-central-1b", "eu-central-1c"] }),
       },
@@ -204,6 +212,13 @@ export class World extends Launches {
     if (asFound) giveConsulAgentsTokens(this);
     for (const { name, instances } of pools)
       this.cluster.addGroup({ name, instances, image: { ...imageOf(setting), nodePool: name } });
+    if (asFound?.unmanagedNodes)
+      this.cluster.addGroup({
+        name: UNMANAGED,
+        instances: asFound.unmanagedNodes,
+        hooks: [],
+        image: imageOf(setting),
+      });
     for (let n = 1; n <= (setting.siteMachines ?? 0); n++)
       this.cluster.addAtSite(SITE.name, `192.0.2.${n}`, { datacenter: "berlin" });
     if (setting.capacity) this.group.tags[MAX_SIZE_TAG] = `${setting.capacity.maxSize}`;
@@ -253,6 +268,16 @@ export class World extends Launches {
       this.counts.set(job.id, this.cluster.nomad.registerJob(job).count);
     await this.clock.advance(SETTLED_SECONDS);
     if (this.setting.lag) delayReads(this.cluster.aws, this.clock, this.setting.lag);
+    const { loadBalancer, protectsForSeconds } = this.setting.asFound ?? {};
+    if (loadBalancer) attachLoadBalancer(this.cluster, GROUP, loadBalancer);
+    if (protectsForSeconds) this.later(protectsForSeconds, () => this.#endProtection());
+  }
+
+  /** As the doctor advises. */
+  #endProtection(): void {
+    this.group.protectsNewInstances = false;
+    this.cluster.aws.autoScaling.protectInstances(GROUP, [...this.group.members.keys()], false);
+    this.tell("the team ends the protection of all instances");
   }
 
   #startScaling(): void {
@@ -383,6 +408,11 @@ export class World extends Launches {
     return Math.min(this.secondsUntilTaken(id), ...ofHook);
   }
 
+  /** Whether EC2 has warned that it takes the instance, or has stopped it. */
+  isTakenByEc2(id: string): boolean {
+    return this.#endsAt.has(id) || !this.runs(id);
+  }
+
   isDue(id: string): boolean {
     return this.secondsLeft(id) <= TOLERANCE_SECONDS;
   }
@@ -432,10 +462,11 @@ export class World extends Launches {
     return nodeId ? this.cluster.nomad.node(nodeId) : undefined;
   }
 
-  /** The instance of a Nomad node. */
+  /** The instance of a Nomad node. Nothing happens to the unmanaged group, so its nodes have none. */
   instanceOf(nodeId: string): string | undefined {
     return this.cluster.aws.ec2
       .list()
+      .filter(({ tags }) => tags[GROUP_TAG] !== UNMANAGED)
       .find(({ id }) => this.cluster.machines.find(id)?.nomad.nodeId === nodeId)?.id;
   }
 

@@ -2,6 +2,7 @@ import { MemoryTable } from "../../../local/aws/table.ts";
 import { plusSeconds, VirtualClock } from "../../../local/clock.ts";
 import { ModelCluster } from "../../../local/cluster.ts";
 import { AS_FOUND } from "../../helpers/attached.ts";
+import { attachLoadBalancer, INGRESS } from "../../helpers/load-balancer.ts";
 import { attach, configure } from "../../helpers/twin-pool.ts";
 import { runDrainScript } from "./drain-script.ts";
 
@@ -18,6 +19,8 @@ export interface Story {
   readonly isFull: boolean;
   /** The database has a host volume that all nodes offer, and no constraint. */
   readonly isUnpinned?: boolean;
+  /** The group has a target group with the default delay, and a system job as its ingress. */
+  readonly hasLoadBalancer?: boolean;
   /** The job whose node is hit. */
   readonly hits: string;
   /** After this many seconds a passing fault ends, or the owner repairs it. */
@@ -48,6 +51,7 @@ export class Twin extends ModelCluster {
   readonly errors: string[] = [];
   readonly story: Story;
   group;
+  loadBalancer;
 
   constructor(story: Story, side: Side) {
     const settings = { binPacking: true, hasProbes: false, nomadServers: 3, seed: story.seed };
@@ -98,6 +102,10 @@ export class Twin extends ModelCluster {
     run("queue", { disk: { sticky: true, migrate: true, copySeconds: 20 } });
     // An unpinned database would take the last free placement, and hide the price of its kept host.
     if (isFull) run("filler", { count: 5 * nodes - (isUnpinned ? 9 : 10) });
+    if (this.story.hasLoadBalancer) {
+      this.nomad.registerJob(INGRESS);
+      this.loadBalancer = attachLoadBalancer(this, this.group.name, { delaySeconds: 300 });
+    }
   }
 
   inService = (): string[] =>

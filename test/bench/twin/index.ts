@@ -84,8 +84,8 @@ async function mediansOf(story: Story, jobs: readonly string[], plain: readonly 
   }));
 }
 
-function harmOf({ down, losses }: Run): Record<string, number> {
+function harmOf({ down, losses, withoutIngress }: Run): Record<string, number> {
   return Object.fromEntries(
-    Object.entries({ ...down, ...losses }).filter(([, value]) => value > 0),
+    Object.entries({ ...down, ...losses, withoutIngress }).filter(([, value]) => value > 0),
   );
 }

@@ -8,6 +8,8 @@ export interface Run {
   readonly down: Readonly<Record<string, number>>;
   /** Lost batch runs, failed invocations, and lost data: 1 if a snapshot is left, otherwise 2. */
   readonly losses: Readonly<Record<string, number>>;
+  /** The seconds for which a target of the load balancer has lacked its ingress. */
+  readonly withoutIngress: number;
   /** The seconds from the incident to each termination. */
   readonly terminations: readonly number[];
 }
@@ -65,7 +67,8 @@ export async function play(story: Story, side: Side, luck = 0, isTraced = false)
     "queue data": nomad.disksLeftBehind().length > 0 ? 2 : 0,
     invocations: world.errors.length,
   };
-  return { layout, down, losses, terminations };
+  const withoutIngress = world.loadBalancer?.secondsWithoutIngress ?? 0;
+  return { layout, down, losses, withoutIngress, terminations };
 }
 
 /** @returns the runs that have not completed, kept up to date. */

@@ -104,6 +104,12 @@ export const TABLE: readonly Story[] = [
     workload: "unpinned database in a full pool",
     isFull: true,
   },
+  {
+    ...WORKLOADS["single replica"],
+    incident: "retirement",
+    workload: "load balancer",
+    hasLoadBalancer: true,
+  },
 ];
 
 export const chanceOf = (seed: number): (() => number) => new TimeAndChance(undefined, seed).chance;

@@ -54,6 +54,7 @@ export function worstOf(runs: readonly Run[]): Run {
     layout: runs[0].layout,
     down: worst(({ down }) => down),
     losses: worst(({ losses }) => losses),
+    withoutIngress: Math.max(...runs.map(({ withoutIngress }) => withoutIngress)),
     terminations: Object.values(worst(({ terminations }) => terminations)),
   };
 }
@@ -80,6 +81,11 @@ export function missesOf(story: string, side: Side, run: Run, plain: Run): strin
     ),
     ...Object.keys(run.losses).flatMap((key) =>
       over(`lost ${key}`, run.losses[key], plain.losses[key]),
+    ),
+    ...over(
+      "targets without ingress",
+      run.withoutIngress,
+      side === "act" ? 0 : plain.withoutIngress,
     ),
     ...(side === "observe" ? delays : []),
   ];

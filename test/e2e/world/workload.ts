@@ -106,14 +106,17 @@ export class Workload {
     });
   }
 
-  /** Sends requests while `act` runs. @returns for how many seconds no copy has answered them. */
-  async secondsDownWhile(act: () => Promise<unknown>): Promise<number> {
+  /**
+   * Sends requests while `act` runs. @returns for how many seconds no replica has answered them.
+   * @param only the id of the only allocation that counts.
+   */
+  async secondsDownWhile(act: () => Promise<unknown>, only?: string): Promise<number> {
     let isOver = false;
     const probe = async () => {
       let milliseconds = 0;
       while (!isOver) {
         const began = performance.now();
-        const isUp = await this.#isUp();
+        const isUp = await this.#isUp(only);
         await pause(PROBE_MILLISECONDS);
         if (!isUp) milliseconds += performance.now() - began;
       }
@@ -126,9 +129,10 @@ export class Workload {
   }
 
   /** Whether a registered address answers 200. A job without a service is up while a copy runs. */
-  async #isUp(): Promise<boolean> {
+  async #isUp(only?: string): Promise<boolean> {
     if (!this.#job.TaskGroups[0].Services) return (await this.running()).length > 0;
-    for (const { Port } of await this.#get<{ Port: number }[]>(`/v1/service/${this.#job.ID}`)) {
+    const all = await this.#get<{ Port: number; AllocID: string }[]>(`/v1/service/${this.#job.ID}`);
+    for (const { Port } of all.filter(({ AllocID }) => !only || AllocID === only)) {
       const answer = await fetch(`http://127.0.0.1:${Port}`).catch(() => undefined);
       await answer?.body?.cancel();
       if (answer?.ok) return true;

@@ -1,13 +1,23 @@
 import { once } from "node:events";
 import { get, type IncomingMessage } from "node:http";
+import type { TargetGroup } from "../../../local/aws/auto-scaling/group.ts";
 import type { AwsModel } from "../../../local/aws/model.ts";
 import { TargetHealth } from "../../../local/ingress.ts";
 import { resources } from "./assembly.ts";
 import type { Answer } from "./services.ts";
 
+/** The synthesized target group, for the model of Auto Scaling. */
+export function targetGroupOfIngress(): TargetGroup {
+  const [{ TargetGroupAttributes }] = resources("ElasticLoadBalancingV2::TargetGroup");
+  const delay = TargetGroupAttributes.find(
+    ({ Key }) => Key === "deregistration_delay.timeout_seconds",
+  );
+  return { deregistrationDelaySeconds: Number(delay.Value) };
+}
+
 /**
- * Stands for the load balancer, with the synthesized ports and health check. It repeats no request. Unlike AWS, it keeps
- * a terminating instance as a target until that fails its check. The header `x-client` stands for the address of the caller.
+ * Stands for the load balancer, with the synthesized ports and health check. It sends requests to the healthy targets that Auto
+ * Scaling has registered, and repeats none. The header `x-client` stands for the address of the caller.
  */
 export function startLoadBalancer(aws: AwsModel): (request: IncomingMessage) => Promise<Answer> {
   const [group] = resources("ElasticLoadBalancingV2::TargetGroup");
@@ -24,17 +34,21 @@ export function startLoadBalancer(aws: AwsModel): (request: IncomingMessage) => 
     }
   }
 
+  const registered = (): string[] =>
+    aws.autoScaling
+      .members()
+      .filter(({ target }) => target === "registered")
+      .map(({ instanceId }) => aws.ec2.get(instanceId).privateIpAddress);
+
   setInterval(() => {
-    for (const { instanceId, lifecycleState } of aws.autoScaling.members()) {
-      const address = aws.ec2.get(instanceId).privateIpAddress;
-      if (lifecycleState !== "InService" || targets.has(address)) continue;
-      targets.set(address, new TargetHealth());
+    for (const address of registered()) {
+      if (!targets.has(address)) targets.set(address, new TargetHealth());
+      void check(address, targets.get(address));
     }
-    for (const target of targets) void check(...target);
   }, group.HealthCheckIntervalSeconds * 1_000);
 
   return async ({ url: path, headers }) => {
-    const healthy = [...targets.keys()].filter((address) => targets.get(address)?.isHealthy);
+    const healthy = registered().filter((address) => targets.get(address)?.isHealthy);
     const turn = turns.get(headers.host) ?? 0;
     turns.set(headers.host, turn + 1);
     const host = healthy[turn % healthy.length];

@@ -46,10 +46,11 @@ export class AttachedCluster extends inSeason(ModelCluster) {
    * Creates the groups. Each Wednesday night, Terraform replaces those that the file selects by a prefix. Every other Monday
    * night, the team rolls them to a new image.
    * @param hooks of the first groups. Before `drover init` they have none.
+   * @param settings more for the first groups.
    */
-  async deploy(hooks = [TERMINATE_HOOK]): Promise<void> {
+  async deploy(hooks = [TERMINATE_HOOK], settings = {}): Promise<void> {
     for (const pool of this.pools) {
-      this.#create(pool, hooks);
+      this.#create(pool, hooks, settings);
       const { probeJob } = pool.entry.heal;
       if (probeJob) this.nomad.state.namespaces.add(probeJob.namespace);
       if (probeJob)
@@ -72,7 +73,7 @@ export class AttachedCluster extends inSeason(ModelCluster) {
     return this.pools.find(({ entry }) => selects(entry.name, group))?.name;
   }
 
-  #create(pool, hooks) {
+  #create(pool, hooks, settings = {}) {
     const { entry, nodePool } = pool;
     const name = entry.prefix ? `${entry.prefix}1.${++this.#version}` : entry.name;
     this.machines.setImage(name, {
@@ -88,6 +89,7 @@ export class AttachedCluster extends inSeason(ModelCluster) {
       minSize: SIZE,
       maxSize: SIZE,
       desiredCapacity: SIZE,
+      ...settings,
     });
   }
 

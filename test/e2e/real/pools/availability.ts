@@ -23,6 +23,7 @@ const POOLS = {
   spot: { nodes: 2, spot: true },
   builds: { nodes: 2, spot: true },
   warned: { nodes: 3, spot: true },
+  balanced: { nodes: 2 },
   collected: { nodes: 2, ...IMPATIENT },
 };
 
@@ -267,3 +268,42 @@ inPool("reverted", "an auto_revert to the count of a surge is reported", async (
   });
   await until(async () => (await job.running()).length === 2);
 });
+
+inPool(
+  "balanced",
+  "behind a load balancer, a system job answers until the terminate hook, also through a released drain",
+  async (_run, [first = ""]) => {
+    const { autoScaling } = pools.stack.cluster.aws;
+    // The health check type ELB, under which Drain Nodes leaves system jobs running.
+    autoScaling.attachTargetGroup("balanced", {
+      deregistrationDelaySeconds: 10,
+      passesCheck: () => true,
+    });
+    const job = await Workload.submit(pools.nomad, "balanced", "ingress");
+    await job.settled(2);
+    const { ID: id } = (await job.running()).find(({ NodeName }) => NodeName === first);
+    const member = autoScaling.findMember(first);
+
+    const seconds = await job.secondsDownWhile(async () => {
+      const nodes = [first];
+      expect(await pools.ended(pools.ask("Drain Nodes", { nodes }))).toMatchObject({
+        outcome: "done",
+      });
+      await pools.ended(pools.ask("Release Nodes", { nodes }));
+      await pools.finished(first, "released");
+      pools.ask("Replace Nodes", { nodes });
+      await until(async () => member.target === "draining");
+    }, id);
+    expect(seconds).toBe(0);
+
+    await pools.finished(first, "drained");
+    expect(pools.poweredOff.get(first).killed).toEqual([]);
+    const { TaskStates } = (await job.allocations()).find(({ ID }) => ID === id);
+    expect(TaskStates.t.Events).toContainEqual(
+      expect.objectContaining({ Type: "Terminated", ExitCode: 0 }),
+    );
+    expect(await pools.history(first)).toMatch(
+      /keep running.*replace the instance.*stopped the system jobs.*completed hook/s,
+    );
+  },
+);
