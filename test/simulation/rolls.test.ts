@@ -31,6 +31,20 @@ outsideGate(() => {
     expect(broken).toEqual([ROLL_INVARIANTS.fallback]);
   });
 
+  it.each([
+    ["at its maximum", { isAtMaximum: true }],
+    ["without a cordon", { cordon: "none" }],
+  ])("a roomy pool %s breaks no invariant about rolls", async (_, pool) => {
+    expect((await playRoll({ ...STORY, size: 2, isRoomy: true, ...pool })).broken).toEqual([]);
+  });
+
+  it("notices an old node that ends before a service has run on the new node", async () => {
+    const { broken } = await playRoll({ ...STORY, size: 2 }, ({ world, old }) =>
+      world.clock.in(90, () => world.aws.autoScaling.terminateInstance(old[0], false)),
+    );
+    expect(broken).toEqual([ROLL_INVARIANTS.evidence]);
+  });
+
   it("notices a roll that blames its image for a task", async () => {
     const { broken } = await playRoll(STORY, ({ world }) =>
       world.setImage("default", { failure: { kind: "tasks-fail", how: "crash", jobs: ["wiki"] } }),

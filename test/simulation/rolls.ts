@@ -13,6 +13,8 @@ export const ROLL_INVARIANTS = {
   fallback: "no fallback ends while a new member is unhealthy",
   victim:
     "after Drover has taken a launch back, Auto Scaling ends no instance that served before that launch",
+  evidence:
+    "beside a new node, no old node ends until some service, and each that has failed on the image, has run on a new node",
   blame: "no roll blames its image for what a workload does on any node",
   ends: "every roll begins and ends",
 } as const;
@@ -72,19 +74,28 @@ const STORY = fc.record({
   workloads: fc.subarray(Object.keys(UNTIDY), { minLength: 1 }),
 });
 
+/** Drawn apart from the story, so that a seed keeps its scenes. */
+const POOL = fc.record({
+  isRoomy: fc.boolean(),
+  isAtMaximum: fc.constantFrom(true, false, false),
+  cordon: fc.constantFrom("none", undefined, undefined),
+});
+
 export function simulateRoll(seed: number) {
-  return playRoll(fc.sample(STORY, { seed, numRuns: 1, unbiased: true })[0]);
+  const draw = (what) => fc.sample(what, { seed, numRuns: 1, unbiased: true })[0];
+  return playRoll({ ...draw(STORY), ...draw(POOL) });
 }
 
 /** @param prepare changes the cluster before the story begins. */
 export async function playRoll(story, prepare?): Promise<{ broken: string[]; lines: string[] }> {
-  const { of, size, scenes, workloads = [] } = story;
+  const { of, scenes, workloads = [], isRoomy, isAtMaximum, cordon } = story;
+  const size = story.size + (isRoomy ? 2 : 0);
   const file = SHIPPED.init()
-    .replace("maxSize: 3", `maxSize: ${size + 3}`)
+    .replace("maxSize: 3", `maxSize: ${isAtMaximum ? size : size + 3}`)
     .replace("minSize: 1", `minSize: ${size}`);
   const world = await WholeCluster.deployed(file);
   const { clock } = world;
-  world.nomad.registerJob({ id: "wiki", check: true, memoryMb: 30_000, count: size });
+  world.nomad.registerJob({ id: "wiki", check: true, memoryMb: 30_000, count: story.size });
   for (const name of workloads) UNTIDY[name](world);
   await clock.advance(60);
   const group = of === "servers" ? world.group : world.pool();
@@ -98,11 +109,36 @@ export async function playRoll(story, prepare?): Promise<{ broken: string[]; lin
   for (const { at, name } of scenes) clock.in(at, () => (GROWTH[name] ?? FAULTS[name])(stage));
   deployVersions(group, FIRST_VERSIONS);
   group.launchTemplate.pinned = group.launchTemplate.latest;
-  world.ask("Roll Group", { id: RUN, group: group.name, settle: "6m" });
+  world.ask("Roll Group", { id: RUN, group: group.name, settle: "6m", cordon });
 
   const broken = await watch(stage);
   const end = JSON.stringify({ story, runs: world.runs });
   return { broken, lines: [...world.history(), end, ...broken.map((each) => `BROKEN: ${each}`)] };
+}
+
+/** A replica counts as having run after this time. */
+const STEADY_SECONDS = 120;
+
+/**
+ * @returns a check for each step: whether a service is owed a run although a new node exists. A group at its maximum gets its first new
+ * node only for an old one. All services of these stories can move.
+ */
+function watchEvidence({ nomad, clock }, old: readonly string[]): () => boolean {
+  const isNew = ({ nodeName }) => !old.includes(nodeName);
+  const [failed, proven] = [new Set<string>(), new Set<string>()];
+  return () => {
+    const all = [...nomad.state.allocations.values()].filter(({ job }) => job.type === "service");
+    const running = all.filter(({ clientStatus }) => clientStatus === "running");
+    const steady = running.filter(
+      (each) => isNew(each) && secondsBetween(each.startedAt, clock.now()) >= STEADY_SECONDS,
+    );
+    for (const each of all)
+      if (isNew(each) && each.clientStatus === "failed") failed.add(each.job.id);
+    for (const { job } of steady) proven.add(job.id);
+    const isOwed = ({ job }) => proven.size === 0 || (failed.has(job.id) && !proven.has(job.id));
+    const hasNewNode = [...nomad.state.nodes.values()].some(({ name }) => !old.includes(name));
+    return hasNewNode && running.some((each) => !isNew(each) && isOwed(each));
+  };
 }
 
 /** Lets time pass until a quarter of an hour after the roll. @returns the broken invariants. */
@@ -115,6 +151,7 @@ async function watch({ world, group, old, unhealthySince }): Promise<string[]> {
   const age = (at = clock.now()) => secondsBetween(at, clock.now());
   const [beganAt, size] = [clock.now(), countOld()];
   let [oldBefore, isRefilled] = [size, true];
+  const lacksEvidence = watchEvidence(world, old);
   let end: RunDetail | undefined;
   while (age(end?.at) < 900 && age(beganAt) < 3 * 3_600) {
     await clock.advance(STEP_SECONDS);
@@ -124,6 +161,8 @@ async function watch({ world, group, old, unhealthySince }): Promise<string[]> {
     );
     if (!end && hasEndedOld && oldBefore === size && hasUnhealthy)
       broken.add(ROLL_INVARIANTS.fallback);
+    if (lacksEvidence() && hasEndedOld && !end && group !== world.group)
+      broken.add(ROLL_INVARIANTS.evidence);
     oldBefore = countOld();
     isRefilled = (isRefilled && !hasEndedOld) || inService().length >= group.desiredCapacity;
     if (!end) {
