@@ -1,7 +1,10 @@
 import type { NomadNode } from "../../core/cluster/ports/cluster.ts";
+import type { TaskOutcome } from "../../core/cluster/ports/tasks.ts";
 import { locationIn, readRoster } from "../../core/cluster/read-roster.ts";
+import type { NomadNodeId } from "../../core/contracts/ids.ts";
 import { again, next } from "../../core/engine/engine.ts";
 import { outage } from "../../core/health/outage.ts";
+import { isNotStarted } from "../../core/health/probe.ts";
 import {
   claimCordon,
   claimOf,
@@ -56,9 +59,9 @@ const UNLISTED_SECONDS = 30;
 
 /**
  * Allows cordons on at most half of the nodes. If tasks seem to fail on most nodes, the nodes are not the cause, and
- * the pool needs their capacity.
+ * the pool needs their capacity. A node that runs nothing and can start nothing has no capacity to lose.
  */
-async function mayCordon(pass: HealPass, { nodePool }: NomadNode): Promise<boolean> {
+async function mayCordon(pass: HealPass, { id, nodePool }: NomadNode): Promise<boolean> {
   if (pass.verdict.cordons === "all") return true;
   const [obstacle, whole] = await Promise.all([outage(pass), readRoster(pass, nodePool, false)]);
   const { nodes, isInTransition } = locationIn(whole, nodePool, pass).roster;
@@ -66,10 +69,20 @@ async function mayCordon(pass: HealPass, { nodePool }: NomadNode): Promise<boole
   const maxCordons =
     Math.ceil(staying.length / 2) - staying.filter(({ eligible }) => !eligible).length;
   const { group, nodeId } = pass.record;
-  if (obstacle || !group || maxCordons <= 0) return false;
+  if (obstacle || !group) return false;
+  if (maxCordons <= 0) return startsNothing(pass, id);
   if (pass.mode !== "act") return true;
   const limit = { most: maxCordons, windowSeconds: UNLISTED_SECONDS };
   return (await pass.ports.breaker.ask("cordon", group, nodeId, limit)) !== "open";
+}
+
+/** Each further failed start on such a node doubles Nomad's delay before the next attempt, up to an hour. */
+async function startsNothing({ healing, ports }: HealPass, id: NomadNodeId): Promise<boolean> {
+  if (!healing.tasks?.isProbed) return false;
+  const placed = (await ports.nomad.outcomesOn([id])).filter(({ jobType }) => jobType !== "system");
+  const isRunning = ({ state, startedAt }: TaskOutcome): boolean =>
+    state === "live" && startedAt !== undefined;
+  return placed.some(isNotStarted) && !placed.some(isRunning);
 }
 
 /** Wraps a step so that healing's cordon is lifted when the operation ends, unless a replacing drain takes the cordon over. */

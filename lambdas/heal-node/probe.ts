@@ -1,5 +1,6 @@
 import type { NomadNode } from "../../core/cluster/ports/cluster.ts";
 import type { ProbeResult, ProbeRun } from "../../core/cluster/ports/probes.ts";
+import { readRoster } from "../../core/cluster/read-roster.ts";
 import { PERSIST_BEFORE_ACTING } from "../../core/contracts/stored/table.ts";
 import { listed } from "../../core/contracts/util/text.ts";
 import { addSeconds, secondsBetween } from "../../core/contracts/util/time.ts";
@@ -12,6 +13,7 @@ import {
   isProbeDue,
   jobsThatCannotStart,
   mayProbe,
+  PROBE_VALID_SECONDS,
   UNPLACED_SECONDS,
 } from "../../core/health/probe.ts";
 import { signsOfTasks } from "../../core/health/signs.ts";
@@ -65,7 +67,8 @@ export const probe: HealStep = {
 async function isRepetitionDue(pass: HealPass, node: NomadNode): Promise<boolean> {
   const { healing, now } = pass;
   const { probe, restart, tasks } = healing;
-  if (!probe?.result || !tasks || isProbeDue(probe, [], now)) return true;
+  if (!probe?.result || !tasks) return true;
+  if (isProbeDue(probe, [], now) && !(await mayPostpone(pass, node, probe.at))) return true;
   const end = endOfTolerance(pass);
   if (now >= end && probe.at < end) return true;
   const isLiftedByOperator = node.eligible && claimOf(pass) === "confirmed";
@@ -74,6 +77,19 @@ async function isRepetitionDue(pass: HealPass, node: NomadNode): Promise<boolean
   if (now >= end) return true;
   // A service that waits for capacity would be placed on the node together with the probe.
   return !(await pass.ports.nomad.hasBlockedService(node.nodePool, tasks.since));
+}
+
+/**
+ * Whether a periodic probe waits for an instance that is on its way. A service that lacks a node would fail here together with the probe,
+ * and Nomad's doubled delay would keep it from the new node. The wait lasts another period at most.
+ */
+async function mayPostpone(pass: HealPass, node: NomadNode, lastAt: Date): Promise<boolean> {
+  const { ports, healing, now } = pass;
+  if (node.eligible || secondsBetween(lastAt, now) >= 2 * PROBE_VALID_SECONDS) return false;
+  if (!(await ports.nomad.hasBlockedService(node.nodePool, healing.condition?.since ?? now)))
+    return false;
+  const { others, absent } = await readRoster(pass, node.nodePool, true);
+  return others.size + absent > 0;
 }
 
 export function endOfTolerance({ healing, policies, now }: HealPass): Date {

@@ -508,6 +508,17 @@ describe("no node is touched", () => {
   });
 });
 
+it("nodes that run no task and can start none are all cordoned", async () => {
+  const world = new Scaling({ aws: { hasProbes: true }, instances: 2, ...poolFromInit(2) });
+  const { nomad } = world.cluster;
+  for (const id of SINGLES) world.run({ id, count: 2, distinctHosts: true, check: true });
+  await startSettledSweeping(world);
+  for (const id of world.instances) nomad.setFault(world.node(id).id, { how: "setup" });
+  for (const each of SINGLES.flatMap((job) => nomad.serving(job))) nomad.stopAllocation(each);
+  await world.clock.advance(420);
+  expect(world.instances.map((id) => world.node(id).eligible)).toEqual([false, false]);
+});
+
 it("at most half of a pool is cordoned, however many nodes fail tasks", async () => {
   const { world, nomad } = await watched();
   for (const id of world.instances.slice(1)) nomad.setFault(world.node(id).id, { how: "setup" });
