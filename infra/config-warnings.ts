@@ -11,6 +11,7 @@ import { providersOf } from "../core/contracts/config/logins.ts";
 import { tokensAsNames } from "../core/contracts/config/mistakes.ts";
 import { nodePoolOf, type Pool } from "../core/contracts/config/pools.ts";
 import { volumesAtRisk } from "../core/contracts/config/volumes.ts";
+import { minutesOf } from "../core/contracts/config/windows.ts";
 import { nearest } from "../core/contracts/util/nearest.ts";
 
 /** What is valid, and probably not what its author meant, as `field: the consequence`. */
@@ -25,8 +26,26 @@ export function configWarnings(config: Config): string[] {
     ),
     ...unusedVariables(config),
     ...(config.cluster ? clusterWarnings(config.cluster) : []),
+    ...shortPatchingWindows(config),
     ...nobodyIsReached(config),
   ];
+}
+
+const MIN_WINDOW_MINUTES = 60;
+
+function shortPatchingWindows({ cluster, groups }: Config): string[] {
+  const patched = cluster
+    ? [
+        { field: "cluster.servers", ...cluster.servers },
+        ...cluster.pools.map((pool, index) => ({ field: `cluster.pools.${index}`, ...pool })),
+      ]
+    : groups.map((group, index) => ({ field: `groups.${index}`, ...group }));
+  return patched.flatMap(({ field, patching }) => {
+    const short = patching?.windows.find((each) => minutesOf(each) < MIN_WINDOW_MINUTES);
+    return short
+      ? `${field}.patching.windows: ${short.from} to ${short.to} is under an hour, so an image's trial may use all of it, and patching may never finish. Use a longer window`
+      : [];
+  });
 }
 
 /** RFC 2606 reserves these domains, and the examples use them. */

@@ -135,6 +135,12 @@ describe("the small example, as people change it,", () => {
       /one zone holds most of the 3 servers/,
     ],
     ["nat: one", "cidr: 172.17.0.0/16", /Docker's bridge/],
+    [
+      "  pools:",
+      `  pools:
+    - {name: night, instanceTypes: [m7g.large], maxSize: 3, patching: {maxAgeDays: 21, windows: [{from: "23:30", to: "00:29"}]}}`,
+      /^cluster.pools.0.patching.windows: 23:30 to 00:29 is under an hour/,
+    ],
     ["nat: one", "cidr: 172.26.0.0/16", /Nomad's bridge/],
     [
       "  pools:",

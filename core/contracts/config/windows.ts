@@ -20,9 +20,7 @@ export function periodsOf(windows: readonly MaintenanceWindow[], now: Date): Per
     for (const window of windows) {
       if (!window.days.includes(dayName(new Date(start).getUTCDay()))) continue;
       const from = new Date(start + milliseconds(window.from));
-      const to = new Date(
-        start + milliseconds(window.to) + (window.to <= window.from ? DAY_MS : 0),
-      );
+      const to = new Date(from.getTime() + minutesOf(window) * 60_000);
       if (to > now) found.push({ from, to });
     }
   }
@@ -37,6 +35,11 @@ export function beginsAt(windows: readonly MaintenanceWindow[], now: Date, lates
   const opens = periodsOf(windows, now)[0]?.from ?? now;
   if (opens <= now || now >= latest) return now;
   return opens < latest ? opens : latest;
+}
+
+/** How long a window stays open. */
+export function minutesOf({ from, to }: MaintenanceWindow): number {
+  return (milliseconds(to) - milliseconds(from) + (to <= from ? DAY_MS : 0)) / 60_000;
 }
 
 function milliseconds(time: string): number {
