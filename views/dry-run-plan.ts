@@ -6,6 +6,7 @@ import {
   type RunLine,
 } from "../core/contracts/stored/run-item.ts";
 import { CODES, type PlannedMove } from "../core/contracts/stored/table.ts";
+import { counted } from "../core/contracts/util/text.ts";
 
 /** What a dry run on nodes has found. Each task group has one row, however many nodes it runs on. */
 export interface DryRunPlan {
@@ -85,14 +86,19 @@ export function outcomeOf(run: RunItem): Pick<DryRunPlan, "head" | "rows"> | und
       reasonsOf(all),
     ]),
     ...sorted(Map.groupBy(restarted, nameOf)).map(([name, all]) => {
-      const gaps = all.map(({ gapSeconds }) =>
-        gapSeconds === undefined ? "an unknown time" : `${gapSeconds} s`,
-      );
-      return ["restart", name, nodesIn(all), `down for ${gaps.join(" and ")}`];
+      const gaps = all.flatMap(({ gapSeconds }) => gapSeconds ?? []);
+      return ["restart", name, nodesIn(all), describeGaps(gaps, all.length)];
     }),
     ...(unnamed > 0 ? [["restart", `${unnamed} more`]] : []),
   ];
   return rows.length > 0 ? { head: HEAD, rows } : undefined;
+}
+
+/** @param gaps the seconds of downtime, for those of the restarts that Drover has measured. */
+function describeGaps(gaps: readonly number[], restarts: number): string {
+  if (gaps.length === 0) return "downtime not measured";
+  const rest = restarts - gaps.length;
+  return `down for ${gaps.join(" s and ")} s${rest > 0 ? `; ${counted(rest, "restart")} not measured` : ""}`;
 }
 
 /**

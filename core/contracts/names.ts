@@ -104,7 +104,7 @@ export const METRICS = {
   servicesDown: "ServicesDown",
   /** Counted once for each job that begins to count for `ServicesDown`, or goes down after it was short of replicas. */
   newServiceOutages: "NewServiceOutages",
-  /** An operation was blocked for too long. */
+  /** An operation could not go ahead, and was given up. */
   heldOff: "WorkHeldOff",
   repairBlocked: "RepairsBlocked",
   restarted: "AgentsRestarted",

@@ -9,8 +9,9 @@ import { planCordon } from "./cordon.ts";
 import { awaitNodes } from "./follow.ts";
 import { findGroup, groupOf, outdatedIn } from "./group.ts";
 import { awaitSystemUpdates, refuseOrStop } from "./guards.ts";
+import { describeSkipped, pendingMembers } from "./pending.ts";
 import type { Roll, RunResult } from "./roll.ts";
-import { beginNodes, describeSkipped, pendingMembers } from "./waves.ts";
+import { beginNodes } from "./waves.ts";
 import { inProgress, MAX_CHECKED } from "./window.ts";
 
 /* The steps in which Empty Group differs from a roll. */

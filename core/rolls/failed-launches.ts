@@ -1,18 +1,24 @@
+import { isReplaced } from "../contracts/stored/run-item.ts";
 import type { Finish } from "../engine/engine.ts";
 import { PortError } from "../engine/ports/index.ts";
 import { findGroup } from "./group.ts";
 import { proven } from "./new-instances.ts";
 import { findMachineFailure, revertImage, stateOf } from "./patching.ts";
-import { orError, type Roll, type RunOutcome, type RunResult } from "./roll.ts";
+import { orError, type Roll, type RunOutcome, type RunResult, unlessDenied } from "./roll.ts";
 
 /**
  * Concludes an owner's roll whose new machines have failed, since the group's next repair would fail too. The failure is stored
- * for the sweep, which reports it until the group launches something else. If Drover may take the image back, it does.
+ * for the sweep, which reports it until the group launches something else, or a roll has finished. If Drover may take the image back, it does.
  */
 export function concludeFailedLaunches(roll: Roll, result: Finish<RunOutcome>): Finish<RunOutcome> {
-  const { runbook, patch, known, stopped } = roll.record;
-  const isOwners = runbook === "Roll Group" && !patch && !roll.asked.dryRun;
-  if (!isOwners || !known || result.outcome === "done") return result;
+  const { runbook, patch, known, stopped, total } = roll.record;
+  if (runbook !== "Roll Group" || roll.asked.dryRun) return result;
+  const hasRolled =
+    result.outcome === "done"
+      ? total !== undefined
+      : result.outcome === "incomplete" && roll.nodes.some(isReplaced);
+  if (hasRolled) roll.actions.push({ kind: "clear-launches" });
+  if (patch || !known || result.outcome === "done") return result;
   // An operator has to be able to stop a run during an outage.
   const remedy = stopped?.isRequested ? orError(() => reportFailure(roll)) : reportFailure(roll);
   return typeof remedy === "string" ? { ...result, why: `${result.why}; ${remedy}` } : result;
@@ -31,11 +37,28 @@ function reportFailure(roll: Roll): string | undefined {
     proven(roll.record, group).length > 0 ? undefined : continuedAt,
   );
   if (!why) return undefined;
-  const failure = { group: group.name, run, why, at: roll.now, digest, serving };
+  const failure = {
+    group: group.name,
+    run,
+    why,
+    at: roll.now,
+    digest,
+    serving,
+    hadJoined: hasStoppedAfterJoin(roll, why),
+  };
   // A failing setup script is reported already.
   if (!roll.read("setupFailure")) roll.actions.push({ kind: "report-launches", failure });
   return (
     rejectImage(roll) ?? "the group still launches failing machines: correct its launch template"
+  );
+}
+
+/** Whether the failure is that of a client that had joined, as when tasks fail on it. */
+function hasStoppedAfterJoin(roll: Roll, why: string): boolean {
+  const { why: whyStopped, failedInstance: id, awaitedSince } = roll.record.stopped ?? {};
+  if (roll.isServers || !id || why !== whyStopped) return false;
+  return (
+    !awaitedSince || unlessDenied(() => roll.readEach("nomadNode", [id]))?.[0]?.status === "ready"
   );
 }
 

@@ -84,7 +84,7 @@ export function stopIfAsked(roll: Roll): RunResult | undefined {
   });
   if (asks.flow !== "heal-node") roll.actions.push({ kind: "ask", nodes: waiting });
   const blocked = statesOf(nodes.filter((node) => node.phase === "blocked" && !isReplaced(node)));
-  const why = `${run.stopped.why}; not begun: ${idsOf(waiting).join(", ") || "no node"}`;
+  const notBegun = waiting.length > 0 ? `; not begun: ${idsOf(waiting).join(", ")}` : "";
   roll.update({
     nodes: nodes.map((node) => {
       const record = records[open.indexOf(node)];
@@ -92,7 +92,7 @@ export function stopIfAsked(roll: Roll): RunResult | undefined {
       return record ? { ...node, ...movesOf(node, record, key, asks) } : node;
     }),
   });
-  return finish("stopped", `${why}${blocked && `; blocked: ${blocked}`}`);
+  return finish("stopped", `${run.stopped.why}${notBegun}${blocked && `; blocked: ${blocked}`}`);
 }
 
 const WOULD_WAIT = "would wait for the disruption budget";

@@ -6,6 +6,7 @@ import { HOLD_POLL_SECONDS } from "../nodes/cordons.ts";
 import { CORDON_POLL_SECONDS, endCordon, keepCordon, renewCordon } from "./cordon.ts";
 import { beginEmptying, concludeEmptying, refuseEmptying } from "./empty.ts";
 import { concludeFailedLaunches } from "./failed-launches.ts";
+import { releaseIfNeeded, terminateFallbacks } from "./fallbacks.ts";
 import {
   awaitNodes,
   concludeNodes,
@@ -50,8 +51,9 @@ import {
   remainingOutdated,
   withdrawBlocked,
 } from "./waves.ts";
+import { fallbacksOf } from "./window.ts";
 
-/** Replaces the outdated instances of a group: first one, as a trial, and then as many at a time as the budget allows. */
+/** Replaces the outdated instances of a group: first those of the trial, and then as many at a time as the budget allows. */
 const ROLL: readonly RollStep[] = [
   followNodes,
   keepCordon,
@@ -71,8 +73,10 @@ const ROLL: readonly RollStep[] = [
   trackReplacements,
   stopIfUnhealthy,
   trackTrial,
+  releaseIfNeeded,
   awaitProbe,
   awaitTrial,
+  terminateFallbacks,
   beginWave,
   launchAhead,
   renewCordon,
@@ -207,9 +211,12 @@ function end(roll: Roll, result: Finish<RunOutcome>): RunResult {
 
 const POLL_SECONDS = 60;
 
-function capPollInterval(result: RunResult, { record: { cordon } }: Roll): RunResult {
+function capPollInterval(result: RunResult, roll: Roll): RunResult {
   if (result.kind === "finish") return result;
+  const { cordon } = roll.record;
+  // Several fallbacks withhold as much from the pool as a cordon does.
+  const hasCordon = cordon !== undefined || fallbacksOf(roll).length > 1;
   const whileCordoned = cordon?.endedBy ? HOLD_POLL_SECONDS : CORDON_POLL_SECONDS;
-  const maxSeconds = cordon ? whileCordoned : POLL_SECONDS;
+  const maxSeconds = hasCordon ? whileCordoned : POLL_SECONDS;
   return { ...result, afterSeconds: Math.min(result.afterSeconds, maxSeconds) };
 }

@@ -29,6 +29,8 @@ export type RollAction =
   | { readonly kind: "try-image" | "revert-image"; readonly image: string; readonly text: string }
   | { readonly kind: "start-probe" | "end-probe"; readonly run: ProbeRun }
   | { readonly kind: "report-launches"; readonly failure: FailedLaunch }
+  /** Removes the group's failed launch if its machine had joined. The sweep ends the others. */
+  | { readonly kind: "clear-launches" }
   /** Terminates instances of the warm pool. */
   | { readonly kind: "terminate"; readonly ids: readonly InstanceId[] };
 

@@ -1,6 +1,6 @@
-import type { GroupMember } from "../cluster/ports/aws.ts";
 import type { TaskOutcome } from "../cluster/ports/tasks.ts";
 import { startedHealthy } from "../cluster/replicas.ts";
+import type { NodeId } from "../contracts/ids.ts";
 import { isReplaced, type RunNode } from "../contracts/stored/run-item.ts";
 import { PERSIST_BEFORE_ACTING } from "../contracts/stored/table.ts";
 import { again } from "../engine/engine.ts";
@@ -40,7 +40,8 @@ export function hasRecovered(moved: TaskOutcome, all: readonly TaskOutcome[]): b
   );
 }
 
-function replacementsAfter(
+/** The allocations that have replaced a replica, in their order. */
+export function replacementsAfter(
   { movedTo, rescheduledTo }: TaskOutcome,
   all: readonly TaskOutcome[],
 ): TaskOutcome[] {
@@ -68,13 +69,16 @@ export function isInSecondTurn(node: RunNode): boolean {
 /** A node that has had this many turns no longer goes first. */
 const MAX_ATTEMPTS = 3;
 
-/** The waiting member whose drain repeats a move that has failed. A blocked node gives way to the others. */
-export function findSecondTry(roll: Roll, left: readonly GroupMember[]): GroupMember | undefined {
+/** Whether a trial may count on the node's drain. A blocked node gives way to the others. */
+export function mayGoFirst(roll: Roll, id: NodeId): boolean {
+  const { phase, attempt } = roll.node(id) ?? {};
+  return phase !== "blocked" && (attempt?.number ?? 0) < MAX_ATTEMPTS;
+}
+
+/** The first of these instances whose drain repeats a move that has failed. */
+export function findSecondTry(roll: Roll, ids: readonly NodeId[]): NodeId | undefined {
   const { returnedTo = [] } = roll.record.watched ?? {};
-  return [...returnedTo, ...roll.nodes.filter(isInSecondTurn).map(({ nodeId }) => nodeId)]
-    .flatMap((id) => left.filter(({ instanceId }) => instanceId === id))
-    .find(({ instanceId }) => {
-      const { phase, attempt } = roll.node(instanceId) ?? {};
-      return phase !== "blocked" && (attempt?.number ?? 0) < MAX_ATTEMPTS;
-    });
+  return [...returnedTo, ...roll.nodes.filter(isInSecondTurn).map(({ nodeId }) => nodeId)].find(
+    (id) => ids.includes(id) && mayGoFirst(roll, id),
+  );
 }

@@ -2,7 +2,7 @@ import type { RunNode } from "../contracts/stored/run-item.ts";
 import { PERSIST_BEFORE_ACTING } from "../contracts/stored/table.ts";
 import { again } from "../engine/engine.ts";
 import type { Roll, RunResult } from "./roll.ts";
-import { inProgress, keepsFallback } from "./window.ts";
+import { fallbacksOf, keepsFallback } from "./window.ts";
 
 /**
  * Makes the old nodes eligible before Nomad reschedules a failed replica, since each failure doubles Nomad's delay. The service
@@ -24,7 +24,7 @@ export function liftCordon(roll: Roll, why: string): void {
 /** Withdraws the requests of the drained nodes that the roll keeps, so that their drains uncordon them. Each has another turn. */
 export function releaseFallbacks(roll: Roll, why: string): RunResult | undefined {
   const { now } = roll;
-  const fallbacks = inProgress(roll).filter(({ isFallback }) => isFallback);
+  const fallbacks = fallbacksOf(roll);
   if (fallbacks.length === 0) return undefined;
   const state = `returns to service during the trial, since ${why}`;
   const nodes = roll.nodes.map((node): RunNode => {

@@ -236,7 +236,9 @@ async function startDrain(
   const forDeadlineAt = drainDeadlineFor(pass, allocations);
   const dueAt = forceAt ?? drainEndsAt(forDeadlineAt, pass.now, policy, allocations);
   const endsAt = noDeadline ? dueAt : await deferForRuns(pass, node, dueAt);
-  const keepsSystem = await mustKeepSystemJobs(pass);
+  const hasSystemJobs =
+    allocations?.some((each) => each.jobType === "system" && isLive(each)) ?? true;
+  const keepsSystem = hasSystemJobs && (await mustKeepSystemJobs(pass));
   const request = requestOf(pass, noDeadline ? undefined : endsAt, keepsSystem);
   const until = request.deadlineNanoseconds < 0 ? "at once" : `until ${formatTime(endsAt)}`;
   const done = await pass.act(`${text}, ${noDeadline ? "without force" : until}`, () =>
@@ -244,8 +246,7 @@ async function startDrain(
   );
   if (done === "held back") return next;
   if (!done) return again(1, "the node has just left Nomad");
-  if (keepsSystem)
-    pass.saw("system jobs keep running until Auto Scaling has deregistered the instance");
+  if (keepsSystem) pass.saw("system jobs keep running while the instance is in service");
   const started = {
     by: "drover",
     startedAt: pass.now,

@@ -21,7 +21,7 @@ import { isOnlyTermination } from "./cordon.ts";
 import { deadlineNanoseconds, forceDrain } from "./drain.ts";
 import { judgeDownHost } from "./handover.ts";
 import { advance, type DrainPass, type DrainStep, isIn, noteHarm, noteRemaining } from "./state.ts";
-import { keepsSystemJobs } from "./system-jobs.ts";
+import { keepsSystemJobs, mustKeepSystemJobs } from "./system-jobs.ts";
 
 const TOO_NARROW =
   'so an empty list of allocations proves nothing: its policies need namespace "*" { capabilities = ["read-job"] }, and no narrower rule for another namespace';
@@ -80,15 +80,29 @@ export const awaitEmpty: DrainStep = {
   },
 };
 
-/** Holds the hook while the system jobs stop, if their drain has followed the one that emptied the node. */
+/** Stops the system jobs that only a roll's trial has kept running, since the group may have no terminate hook. */
+export const stopSystemJobs: DrainStep = {
+  name: "stop the system jobs",
+  needsNomad: true,
+  async run(pass) {
+    const { node } = pass;
+    if (node?.status !== "ready" || !isIn(pass, "evacuated") || !keepsSystemJobs(node)) return next;
+    return (await mustKeepSystemJobs(pass))
+      ? next
+      : forceDrain(pass, node, "stopped the system jobs");
+  },
+};
+
+/** Holds the instance while the system jobs stop, if their drain has followed the one that emptied the node. */
 export const awaitSystemJobs: DrainStep = {
   name: "wait for the system jobs",
   needsNomad: true,
   async run(pass) {
-    const { node, openHooks, instanceEnds } = pass;
+    const { node, plan, openHooks, instanceEnds } = pass;
     const { drain, emptyAt } = pass.record.progress;
     const isSecondDrain = drain && emptyAt && drain.startedAt >= emptyAt;
-    if (!node || !isSecondDrain || openHooks.length === 0 || instanceEnds) return next;
+    const isHeld = plan.class !== "forced" || openHooks.length > 0;
+    if (!node || !isSecondDrain || !isHeld || instanceEnds) return next;
     const allocations = skipHung(pass, await readAllocations(pass, node.id));
     const remaining = allocations.filter((each) => isWaitedFor(each, pass));
     if (remaining.length === 0) return next;

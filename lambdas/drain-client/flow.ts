@@ -30,7 +30,7 @@ import {
 } from "./cordon.ts";
 import { decide } from "./decide.ts";
 import { drain, wakeForBatchRuns } from "./drain.ts";
-import { awaitEmpty, awaitSystemJobs } from "./empty.ts";
+import { awaitEmpty, awaitSystemJobs, stopSystemJobs } from "./empty.ts";
 import type { DiskTerms } from "./evacuate.ts";
 import {
   awaitDisks,
@@ -186,6 +186,8 @@ const VOLUNTARY = [
   noteKills,
   awaitReplacements,
   awaitTrial,
+  stopSystemJobs,
+  awaitSystemJobs,
   finishAction,
 ];
 const CORDON = [findNode, admit, cordon, holdCordon];

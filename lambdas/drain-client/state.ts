@@ -5,6 +5,7 @@ import type { JobRef } from "../../core/cluster/ports/workloads.ts";
 import { isSameGroup } from "../../core/cluster/services.ts";
 import type { NomadNodeId } from "../../core/contracts/ids.ts";
 import { VOLUNTARY_REASONS } from "../../core/contracts/stored/node-item.ts";
+import type { TrialStage } from "../../core/contracts/stored/run-item.ts";
 import { earlier, secondsBetween } from "../../core/contracts/util/time.ts";
 import { deadlineOf, type Plan, planOf } from "../../core/disruption/plan.ts";
 import { HARM_TEXTS, isAccepted, shortId } from "../../core/nodes/harm.ts";
@@ -23,6 +24,12 @@ const write: Writer<"lambdas/drain-client/state.ts"> = writeProgress;
 export class DrainPass extends Pass {
   /** Set by `replan` before the first step. */
   declare plan: Plan;
+
+  /** @returns undefined unless a roll has requested the drain, and its trial holds the node. */
+  async readTrialStage(): Promise<TrialStage | undefined> {
+    const { request, ports, nodeId } = this;
+    return request?.terminate ? ports.requests.trialStage(request.run, nodeId) : undefined;
+  }
   /** The intents were verified against AWS in this pass, without the cached lifecycle state. */
   isVerified = false;
   /** This pass has taken a step of `lowerSize`, whose result has to be stored before the next. */

@@ -5,7 +5,8 @@ import { canWait, hasForcedReason } from "../../core/disruption/plan.ts";
 import type { DrainPass } from "./state.ts";
 
 // Auto Scaling deregisters an instance from its load balancer only when the termination begins, and starts the terminate hook
-// after the deregistration delay. An ingress that is a system job has to serve until then.
+// after the deregistration delay. An ingress that is a system job has to serve until then. So do those on the fallbacks of a roll,
+// since a trial may keep many nodes for long.
 
 /**
  * Whether a drain that begins now leaves the system jobs running. A drain that keeps its instance stops them, unless Auto
@@ -15,6 +16,7 @@ export async function mustKeepSystemJobs(pass: DrainPass): Promise<boolean> {
   const { plan, policy, policies, ports, group, record } = pass;
   if (!group || hasForcedReason(record)) return false;
   if (policy.ignoreSystemJobs || policies.disruption.keptMounts) return false;
+  if (plan.class === "voluntary" && (await pass.readTrialStage())) return true;
   const reading = ports.autoScaling.group(group);
   const found = await (canWait(plan) ? reading : orUnread(pass, reading));
   // A drain with a deadline from AWS can't wait for the answer. Without a load balancer, the system jobs only stop later.
@@ -25,7 +27,7 @@ export async function mustKeepSystemJobs(pass: DrainPass): Promise<boolean> {
     : Boolean(found.loadBalancer);
 }
 
-/** Whether the node's latest drain leaves its system jobs to the terminate hook. */
+/** Whether the node's latest drain leaves its system jobs running. */
 export function keepsSystemJobs(node: NomadNode | undefined): boolean {
   return node?.lastDrain?.meta[KEEP_SYSTEM_JOBS_META_KEY] !== undefined;
 }

@@ -1,6 +1,5 @@
 import { isRunning, isStoppedLast } from "../../core/cluster/services.ts";
 import { isFallback } from "../../core/contracts/stored/node-item.ts";
-import type { TrialStage } from "../../core/contracts/stored/run-item.ts";
 import { CODES } from "../../core/contracts/stored/table.ts";
 import type { Obstacle } from "../../core/disruption/obstacles.ts";
 import { next, waitFor } from "../../core/engine/engine.ts";
@@ -19,7 +18,7 @@ const POLL_SECONDS = 15;
 export const awaitTrial: DrainStep = {
   name: "wait for the trial",
   async run(pass) {
-    const stage = isIn(pass, "evacuated") && (await readStage(pass));
+    const stage = isIn(pass, "evacuated") && (await pass.readTrialStage());
     if (!stage || !(isFallback(pass.record) || (await mayBeFallback(pass)))) return next;
     if (stage === "abandoned")
       return cancel(pass, "released", "the roll's trial has not passed, so the instance stays");
@@ -31,11 +30,7 @@ export const awaitTrial: DrainStep = {
 /** A drain that waits for capacity would begin as soon as the new node has joined, before its probe. A suspicion holds it too. */
 export async function checkProbe(pass: DrainPass): Promise<Obstacle | undefined> {
   const why = "the roll's new nodes have to be healthy before allocations move";
-  return (await readStage(pass)) === "probing" ? { why } : undefined;
-}
-
-async function readStage({ request, ports, nodeId }: DrainPass): Promise<TrialStage | undefined> {
-  return request?.terminate ? ports.requests.trialStage(request.run, nodeId) : undefined;
+  return (await pass.readTrialStage()) === "probing" ? { why } : undefined;
 }
 
 /** No service could return to a broken node, and the replacement of a hung allocation starts only when its node is gone. */

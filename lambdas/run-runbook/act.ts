@@ -9,6 +9,7 @@ import {
   type RunNode,
   requestKey,
 } from "../../core/contracts/stored/run-item.ts";
+import { ifUnreadable } from "../../core/engine/stored.ts";
 import { cordonNodes, liftCordons } from "../../core/nodes/cordons.ts";
 import { asksOf, isDryRun } from "../../core/rolls/follow.ts";
 import type { RollAction } from "../../core/rolls/roll.ts";
@@ -83,6 +84,12 @@ export async function carryOut(
     }
     case "report-launches":
       return pass.ports.failedLaunches.put(action.failure);
+    case "clear-launches": {
+      const { failedLaunches } = pass.ports;
+      const all = await failedLaunches.all().catch(ifUnreadable([]));
+      const failure = all.find((each) => each.group === group && each.hadJoined);
+      return failure && failedLaunches.remove(failure);
+    }
     case "terminate": {
       const text = `terminated ${action.ids.join(", ")} in the warm pool, since their image was rejected`;
       return pass.act(text, () => images.terminate(action.ids));

@@ -11,7 +11,7 @@ import { probeRunOf } from "../../core/rolls/probe.ts";
 import { Roll, Unread } from "../../core/rolls/roll.ts";
 import type { Need, NodeParts, Parts, RollView, RunRecord } from "../../core/rolls/view.ts";
 import type { RunPass } from "./run.ts";
-import { readAwaitedJobs, readNewTasks } from "./tasks.ts";
+import { haveServicesLeft, readAwaitedJobs, readNewTasks } from "./tasks.ts";
 import { checkVersionSkew } from "./versions.ts";
 
 /**
@@ -97,6 +97,7 @@ const PARTS: {
   systemJobs: async (roll, { ports }) =>
     systemJobsIn(poolOf(roll), await (await ports.nomad()).systemJobs()),
   tasks: readNewTasks,
+  haveServicesLeft,
   async probe(roll, { ports, now }) {
     const run = probeRunOf(roll);
     return run && (await ports.nomad()).readProbe(run, now);

@@ -88,7 +88,7 @@ export interface RunPorts {
     /** The scaling policies that set the group's size. */
     policies(name: GroupName): Promise<readonly string[]>;
   };
-  readonly failedLaunches: Pick<FailedLaunches, "put">;
+  readonly failedLaunches: FailedLaunches;
   readonly setups: SetupFailures;
   readonly protectedServers: Pick<ProtectedServers, "read">;
   readonly inventory: Pick<DataInventory, "read">;

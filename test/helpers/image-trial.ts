@@ -2,6 +2,7 @@ import { parse, stringify } from "yaml";
 import { addSeconds } from "../../core/contracts/util/time.ts";
 import { deployVersions, FIRST_VERSIONS } from "../../local/servers/deployment.ts";
 import { NEW, OLD } from "./patching.ts";
+import { startOn } from "./placement.ts";
 import { addDependency, LOSES_DEPENDENCY, onPlaced } from "./untidy.ts";
 import { SHIPPED, WholeCluster } from "./whole-cluster.ts";
 
@@ -19,6 +20,8 @@ interface Story {
   readonly pool?: object;
   /** The pool with a kept volume: the application's own, which then runs only the worker, or a second one. */
   readonly kept?: "default" | "data";
+  /** Jobs instead of the application, each with the index of the node on which it starts. */
+  readonly jobs?: readonly [index: number | undefined, job: object][];
   /** More for the application's jobs. */
   readonly job?: object;
   /** Is called before the jobs are registered. */
@@ -45,7 +48,7 @@ export async function patch(size: number, story: Story) {
   aws.ec2.images.set(NEW, { owner: OWNER, createdAt: clock.now() });
   aws.parameters.put({ name: PATCHED.image.parameter, value: NEW, type: "String" });
   const notDone = () => runs.find(({ outcome }) => outcome !== "done");
-  for (let minute = 0; minute < 120 && runs.length < pools.length && !notDone(); minute++)
+  for (let minute = 0; minute < 480 && runs.length < pools.length && !notDone(); minute++)
     await clock.advance(60);
   const oldNodesLost = old.filter((id) => !world.serving().includes(id)).length;
   await clock.advance(story.kept === "default" ? 1_500 : 600);
@@ -63,7 +66,10 @@ export async function patch(size: number, story: Story) {
 
 /** The owner rolls a pool without patching to the new image. Waits until five minutes after the run. */
 export async function rollByOwner(size: number, story: Story, request: object) {
-  const { world } = await withApplication(size, { ...story, pool: { patching: undefined } });
+  const { world } = await withApplication(size, {
+    ...story,
+    pool: { ...story.pool, patching: undefined },
+  });
   const [old, pool] = [world.serving(), world.pool()];
   deployVersions(pool, FIRST_VERSIONS);
   pool.launchTemplate.pinned = pool.launchTemplate.addVersion(NEW);
@@ -81,7 +87,7 @@ export async function withApplication(size: number, story: Story) {
   const checked = { check: true, warmUpSeconds: 10 };
   // Nomad's default for a service.
   const common = { restarts: { attempts: 2 }, ...job };
-  const jobs =
+  const application =
     kept === "default"
       ? [{ id: "worker", hostVolume: "data", ...checked, ...common }]
       : [
@@ -91,7 +97,11 @@ export async function withApplication(size: number, story: Story) {
         ];
   const tools = toolsFor(world, size);
   await play?.(tools);
-  for (const each of jobs) nomad.registerJob(each);
+  const placed = story.jobs ?? application.map((each) => [undefined, each]);
+  for (const [index, each] of placed) {
+    if (index === undefined) nomad.registerJob(each);
+    else await startOn(world, world.serving()[index], each);
+  }
   await clock.advance(120);
   // The application was released three days ago.
   for (const each of nomad.state.allocations.values()) {
@@ -106,7 +116,8 @@ export async function withApplication(size: number, story: Story) {
   });
   const down = { web: 0, api: 0, worker: 0 };
   tools.every(5, () => {
-    for (const { id } of jobs) if (nomad.serving(id).length === 0) down[id] += 5;
+    for (const [, { id }] of placed)
+      if (nomad.serving(id).length === 0) down[id] = (down[id] ?? 0) + 5;
   });
   return { world, down };
 }

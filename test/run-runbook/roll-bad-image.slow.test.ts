@@ -47,7 +47,7 @@ const BAD = {
     maxDown: 90,
     lost: 7,
   },
-  "the worker crashes in a pool without a fallback": {
+  "the worker crashes in a pool at its maximum": {
     sizes: [3],
     pool: { maxSize: 3 },
     fault: crashesAfter(30, ["worker"]),

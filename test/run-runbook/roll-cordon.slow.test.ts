@@ -1,4 +1,5 @@
 import { expect, it } from "vitest";
+import { isReplaced } from "../../core/contracts/stored/run-item.ts";
 import { PortError } from "../../core/engine/ports/index.ts";
 import { liftCordons } from "../../core/nodes/cordons.ts";
 import { plusSeconds } from "../../local/clock.ts";
@@ -34,12 +35,15 @@ async function rolling(
   return { scenario, id, moves };
 }
 
-/** The same, while the work of the second node moves. */
+/** The same, while the work of the first node after the trial moves. */
 async function cordoned(options?: RunbookOptions) {
-  const { scenario, id } = await rolling({}, options);
+  const { scenario, id } = await rolling({}, options, { instances: 5, jobs: 3 });
+  await scenario.until(() => scenario.run(id)?.surge?.trial?.hasPassed === true, 1_200);
   await scenario.until(() => scenario.run(id)?.cordon?.isSet === true, 1_200);
   await scenario.clock.advance(6);
-  const others = scenario.instances.slice(2);
+  const others = scenario.instances.filter(
+    (each) => !scenario.run(id).nodes.some(({ nodeId }) => nodeId === each),
+  );
   const eligible = () => others.filter((each) => scenario.node(each)?.eligible);
   expect(eligible()).toEqual([]);
   return { scenario, id, others, eligible };
@@ -95,7 +99,7 @@ it.each([
     await scenario.cluster.breakAgent(replacement, "consul");
     scenario.ask("Restart Agents", { nodes: [replacement] });
   }
-  await scenario.until(() => scenario.run(id).nodes[1].phase === "empty");
+  await scenario.until(() => scenario.run(id).nodes.at(-1).phase === "empty");
   await scenario.clock.advance(6);
   expect(eligible()).toEqual(isHealing ? others : []);
 });
@@ -151,7 +155,8 @@ it("lifts the cordon while a drain waits for a service that stays degraded", asy
   const hosts = scenario.hostsOf("api");
   scenario.cluster.releaseImage(GROUP, {});
   const id = scenario.ask("Roll Group", { group: GROUP, settle: "1m" });
-  await scenario.until(() => scenario.run(id)?.cordon?.isSet === true, 3_600);
+  await scenario.until(() => scenario.run(id)?.nodes?.filter(isReplaced).length === 2, 3_600);
+  expect(scenario.run(id).cordon).toBeDefined();
   let cordonedMinutes = 0;
   for (let minute = 0; minute < 120; minute++) {
     await scenario.clock.advance(60);

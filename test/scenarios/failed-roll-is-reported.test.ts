@@ -53,10 +53,10 @@ outsideGate(() => {
   it.each([
     ["the group launches something else", changeSettings],
     [
-      "a machine joins",
+      "a second roll is done",
       (world) => {
         world.setImage("default");
-        world.aws.autoScaling.setDesiredCapacity(world.pool().name, 2);
+        world.ask("Roll Group", { group: world.pool().name, settle: "1m" });
       },
     ],
   ])(
@@ -72,6 +72,22 @@ outsideGate(() => {
       expect(world.alarmStates("launches-failing")).toEqual(["ALARM", "OK"]);
     },
   );
+
+  it.each([
+    ["stays if tasks have failed", { kind: "tasks-fail", how: "crash", jobs: ["pay"] }, ["ALARM"]],
+    ["ends if a join has failed", { kind: "no-consul" }, ["ALARM", "OK"]],
+  ])("when another machine joins, the alarm %s", async (_, failure, states) => {
+    const { world } = await rolled((each) => {
+      changeSettings(each);
+      each.nomad.registerJob({ id: "pay", check: true });
+      each.setImage("default", { failure });
+    });
+    if (failure.kind === "no-consul") world.setImage("default");
+    world.nomad.registerJob({ id: "web", count: 2, distinctHosts: true });
+    await world.clock.advance(600);
+    expect(world.serving()).toHaveLength(2);
+    expect(world.alarmStates("launches-failing")).toEqual(states);
+  });
 
   it("the alarm about the servers ends when a new server joins", async () => {
     const world = await WholeCluster.deployed(SHIPPED.production());

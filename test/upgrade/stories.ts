@@ -102,6 +102,16 @@ export const STORIES: Record<string, Story> = {
       serve(world, 3) &&
       world.instances.every((id) => outcomeOf(world, id) === "drained"),
   },
+  "roll at the maximum": {
+    image: { bootSeconds: 90 },
+    ...RUNBOOKS,
+    begin(world) {
+      world.cluster.nomad.registerJob(INGRESS);
+      world.aws.autoScaling.updateGroup(GROUP, { max: 3 });
+      world.clock.in(30, () => run(world, "Roll Group", { group: GROUP, settle: "2m" }));
+    },
+    isDone: (world) => STORIES.roll.isDone(world),
+  },
   "drain for some time": {
     ...RUNBOOKS,
     begin: (world) => run(world, "Drain Nodes", { nodes: [world.instances[0]], for: "10m" }),

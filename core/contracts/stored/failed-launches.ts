@@ -14,6 +14,8 @@ const FailedLaunch = z.object({
   digest: z.string(),
   /** The up-to-date instances that were already in service. They prove nothing about the next launch. */
   serving: z.array(InstanceId).readonly(),
+  /** The machine failed after it had joined, so another join proves nothing. */
+  hadJoined: z.boolean().optional(),
 });
 export type FailedLaunch = z.output<typeof FailedLaunch>;
 

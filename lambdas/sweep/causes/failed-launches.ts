@@ -38,7 +38,7 @@ export async function checkFailedLaunches(check: Check): Promise<Map<GroupName, 
 }
 
 async function findEnd(
-  { group, digest, serving }: FailedLaunch,
+  { group, digest, serving, hadJoined }: FailedLaunch,
   { survey, ports }: Check,
 ): Promise<string | undefined> {
   const { config } = survey;
@@ -46,6 +46,8 @@ async function findEnd(
   const launches =
     isServers || isConfigured(config, group) ? await ports.launches(group) : undefined;
   if (launches?.digest !== digest) return ENDS.changed;
+  // Only a roll shows that tasks work on such machines. run-runbook then removes the failure.
+  if (hadJoined) return undefined;
   // Unlike a server, a client can enter service without having joined.
   const hasJoined = launches.serving
     .filter((id) => !serving.includes(id))

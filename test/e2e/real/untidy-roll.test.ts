@@ -11,7 +11,7 @@ import { Pools } from "../world/pools.ts";
 const LIMIT_MS = 900_000;
 const { patching: _patching, ...init } = await poolOfInit();
 const POOL = { ...init, nodes: 1, capacity: { ...init.capacity, shrink: "never" } };
-const pools = await Pools.start({ good: POOL, bad: POOL });
+const pools = await Pools.start({ good: POOL, bad: POOL, full: { ...POOL, nodes: 3 } });
 const folder = mkdtempSync(join(tmpdir(), "drover-untidy-"));
 afterAll(async () => {
   await pools.stop();
@@ -75,6 +75,29 @@ it.concurrent(
         why: expect.stringContaining("fragile has crashed"),
       });
       await servesOn(old);
+    }),
+  LIMIT_MS,
+);
+
+it.concurrent(
+  "a pool at its maximum loses a single node to an image on which a worker crashes",
+  () =>
+    pools.use("full", async (old) => {
+      const { autoScaling } = pools.stack.cluster.aws;
+      autoScaling.updateGroup("full", { min: 3, max: 3 });
+      const isOld = `echo ${old.join(" ")} | grep -q $0`;
+      await run("full", "mailer", `while ${isOld}; do touch $0; sleep 1; done; sleep 15; exit 1`);
+      expect(await roll("full")).toMatchObject({
+        outcome: "stopped",
+        why: expect.stringContaining("mailer has crashed"),
+      });
+      const left = old.filter((id) => autoScaling.findMember(id)?.lifecycleState === "InService");
+      expect(left).toHaveLength(2);
+      const running = async () =>
+        (await allocationsOf("mailer")).find(
+          ({ ClientStatus, NodeName }) => ClientStatus === "running" && left.includes(NodeName),
+        );
+      await servesOn((await until(running)).NodeName);
     }),
   LIMIT_MS,
 );
