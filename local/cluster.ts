@@ -17,6 +17,7 @@ import {
   modelMachineVault,
 } from "./machines/machines.ts";
 import { type MachineImage, ownName } from "./machines/world.ts";
+import { LEADER_CHECK } from "./nomad/job-json.ts";
 import { NomadModel, type NomadModelOptions } from "./nomad/model.ts";
 import type { ModelAllocation, NodeInput } from "./nomad/state.ts";
 import { VaultModel } from "./vault/model.ts";
@@ -155,14 +156,19 @@ export class ModelCluster {
   /** For agents that are named after their instance. */
   #checksOfTasks(instanceId: string): ModelCheck[] {
     const checked = this.running(instanceId).filter(({ job }) => job.check === "consul");
-    return checked.map((each) => ({
-      id: `_nomad-check-${each.id}`,
-      name: `service: "${each.job.id}" check`,
-      status: this.nomad.serves(each) ? "passing" : "critical",
-      output: "",
-      serviceId: `_nomad-task-${each.id}-group-${each.job.group}-${each.job.id}-http`,
-      definition: {},
-    }));
+    return checked.flatMap((each) => {
+      const check = (id: string, name: string, passes: boolean): ModelCheck => ({
+        id: `_nomad-check-${id}`,
+        name,
+        status: passes ? "passing" : "critical",
+        output: "",
+        serviceId: `_nomad-task-${each.id}-group-${each.job.group}-${each.job.id}-http`,
+        definition: {},
+      });
+      const alive = check(each.id, `service: "${each.job.id}" check`, this.nomad.serves(each));
+      if (!each.job.hasLeaderCheck) return alive;
+      return [alive, check(`${each.id}-leads`, LEADER_CHECK, this.nomad.leads(each))];
+    });
   }
 
   #findNodeId(instanceId: string): string | undefined {

@@ -1,7 +1,8 @@
 import { permissionDenied, Refusal } from "../face.ts";
 import { type Call, type Fields, filterOf, type Reply } from "./call.ts";
+import { GPU } from "./fingerprint.ts";
 import type { ModelJob } from "./job.ts";
-import { jobJson, taskName } from "./job-json.ts";
+import { jobJson, LEADER_CHECK, taskName } from "./job-json.ts";
 import { allocationName, clientTerminal, type ModelAllocation } from "./state.ts";
 import { usageOf } from "./usage.ts";
 
@@ -34,7 +35,7 @@ export function listAllocations(call: Call): Reply {
   const value = page.map((each) => ({
     ...stubJson(each),
     ModifyIndex: each.modifyIndex,
-    ...(query.get("resources") === "true" && { AllocatedResources: resourcesJson(each.job) }),
+    ...(query.get("resources") === "true" && { AllocatedResources: resourcesJson(each) }),
     ...(query.get("task_states") === "false" && { TaskStates: null }),
   }));
   return { value };
@@ -59,7 +60,13 @@ export function readChecks(call: Call): Reply {
   const allocation = onClient(call, "read-job");
   if (allocation.job.check !== true || allocation.clientStatus !== "running") return { value: {} };
   const Status = call.model.serves(allocation) ? "success" : "failure";
-  return { value: { [allocation.id]: { Check: "alive", Status } } };
+  const leads = allocation.job.hasLeaderCheck && {
+    Check: LEADER_CHECK,
+    Mode: "readiness",
+    Status: call.model.leads(allocation) ? "success" : "failure",
+  };
+  const alive = { Check: "alive", Mode: "healthiness", Status };
+  return { value: { [allocation.id]: alive, ...(leads && { leads }) } };
 }
 
 export function readUsage(call: Call): Reply {
@@ -102,7 +109,7 @@ export function allocationJson(allocation: ModelAllocation): object {
   const { JobType: _type, JobVersion: _version, ...stub } = stubJson(allocation);
   return {
     ...stub,
-    AllocatedResources: resourcesJson(job),
+    AllocatedResources: resourcesJson(allocation),
     Job: jobJson(job),
     PreviousAllocation: allocation.previous?.id ?? "",
   };
@@ -126,6 +133,7 @@ export function stubJson(allocation: ModelAllocation): Record<string, unknown> {
     State: hasEnded ? "dead" : clientStatus === "pending" ? "pending" : "running",
   };
   return {
+    ...(allocation.hasTimedOut && { ClientDescription: "allocation exceeded max_run_duration" }),
     ClientStatus: clientStatus,
     CreateTime: allocation.createdAt.getTime() * 1e6,
     DeploymentStatus: health === null && !canary ? null : { Canary: canary, Healthy: health },
@@ -147,14 +155,27 @@ export function stubJson(allocation: ModelAllocation): Record<string, unknown> {
   };
 }
 
-function resourcesJson(job: ModelJob): object {
-  const { cpu, memoryMb, disk, staticPort, tasks } = job;
-  return {
-    Shared: { DiskMB: disk.sizeMb, Ports: staticPort ? [{ Value: staticPort }] : null },
-    Tasks: byTask(job, {
-      Cpu: { CpuShares: cpu / tasks.length },
-      Memory: { MemoryMB: memoryMb / tasks.length },
+function resourcesJson({ job, coreMhz }: ModelAllocation): object {
+  const { cpu, memoryMb, cores, gpus, disk, staticPort, isPortInTask, tasks } = job;
+  const ports = staticPort ? [{ Value: staticPort }] : null;
+  const each = {
+    Cpu: { CpuShares: cpu / tasks.length },
+    Memory: { MemoryMB: memoryMb / tasks.length },
+  };
+  const first = {
+    ...each,
+    ...(cores > 0 && {
+      Cpu: {
+        CpuShares: each.Cpu.CpuShares + cores * coreMhz,
+        ReservedCores: [...Array(cores).keys()],
+      },
     }),
+    ...(gpus > 0 && { Devices: [{ ...GPU, DeviceIDs: Array(gpus).fill("GPU-0") }] }),
+    ...(isPortInTask && { Networks: [{ ReservedPorts: ports }] }),
+  };
+  return {
+    Shared: { DiskMB: disk.sizeMb, Ports: isPortInTask ? null : ports },
+    Tasks: { ...byTask(job, each), [taskName(0, job)]: first },
   };
 }
 

@@ -11,6 +11,7 @@ import {
   requireRule,
 } from "./call.ts";
 import { INODES_USED_PERCENT } from "./collector.ts";
+import { attributesOf, CORES, GPU } from "./fingerprint.ts";
 import type { ModelNode } from "./state.ts";
 import { usageOf } from "./usage.ts";
 import { pluginChangesOn, pluginsOn, ZONE_SEGMENT } from "./volumes.ts";
@@ -30,7 +31,9 @@ export function listNodes(call: Call): Reply {
     ...common(node),
     Address: node.address,
     Version: node.version,
-    ModifyIndex: (node.registerIndex ?? node.createIndex) + pluginChangesOn(model.state, node),
+    ModifyIndex:
+      Math.max(node.registerIndex ?? node.createIndex, node.changeIndex ?? 0) +
+      pluginChangesOn(model.state, node),
   }));
   return { value, ...(next && { headers: { "x-nomad-nexttoken": next } }) };
 }
@@ -61,7 +64,6 @@ export function readAllocations(call: Call): Reply {
 }
 
 const DISK_BYTES = 50e9;
-const CORES = 2;
 /** What a machine uses without tasks. */
 const IDLE_SHARE = 0.02;
 
@@ -172,7 +174,7 @@ function nodeJson(node: ModelNode): object {
   const { drain } = node;
   return {
     ...common(node),
-    Attributes: { "nomad.version": node.version, ...node.attributes },
+    Attributes: attributesOf(node),
     DrainStrategy: drain && {
       Deadline: drain.deadlineNanoseconds,
       ForceDeadline: drain.forceAt?.toISOString() ?? null,
@@ -199,8 +201,14 @@ function nodeJson(node: ModelNode): object {
   };
 }
 
-function resourcesJson({ cpu, memoryMb, diskMb }: ModelNode["resources"]): object {
-  return { Cpu: { CpuShares: cpu }, Disk: { DiskMB: diskMb }, Memory: { MemoryMB: memoryMb } };
+function resourcesJson({ cpu, memoryMb, diskMb, gpus }: ModelNode["resources"]): object {
+  const Devices = gpus ? [{ ...GPU, Instances: Array(gpus).fill({ Healthy: true }) }] : null;
+  return {
+    Cpu: { CpuShares: cpu },
+    Devices,
+    Disk: { DiskMB: diskMb },
+    Memory: { MemoryMB: memoryMb },
+  };
 }
 
 function common(node: ModelNode): object {

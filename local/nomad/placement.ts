@@ -1,4 +1,6 @@
-import { type Constraint, groupKey, type ModelJob } from "./job.ts";
+import { holds, impliedConstraints, propertyOf } from "./constraints.ts";
+import { CORES, coreMhzOf } from "./fingerprint.ts";
+import { groupKey, type ModelJob } from "./job.ts";
 import { clientTerminal, type ModelNode, type State } from "./state.ts";
 import { volumeMisfit } from "./volumes.ts";
 
@@ -76,9 +78,12 @@ function filteredBy(
   node: ModelNode,
   present: readonly ModelJob[],
 ): string | undefined {
-  const broken = job.constraints.find((constraint) => !holds(constraint, node));
+  const broken = [...job.constraints, ...impliedConstraints(job)].find(
+    (constraint) => !holds(constraint, node),
+  );
   if (broken) return `\${${broken.attribute}} ${broken.operator} ${broken.value}`;
   if (!node.drivers.docker?.healthy) return "missing drivers";
+  if (job.gpus > 0 && !node.resources.gpus) return "missing devices";
   if (!hostVolumesOf(job).every((name) => node.hostVolumes.includes(name))) {
     return "missing compatible host volumes";
   }
@@ -109,35 +114,22 @@ function usedUpProperty(state: State, job: ModelJob, node: ModelNode): string | 
   return undefined;
 }
 
-function holds({ attribute, operator, value }: Constraint, node: ModelNode): boolean {
-  if (operator === "distinct_property") return true;
-  const own = propertyOf(attribute, node);
-  if (operator === "regexp") return own !== undefined && new RegExp(value).test(own);
-  return (own === value) === (operator === "=");
-}
-
-function propertyOf(attribute: string, node: ModelNode): string | undefined {
-  const [, scope = "", key = ""] = /^(\w+)\.(.+)$/.exec(attribute) ?? [];
-  const scopes: Readonly<Record<string, Readonly<Record<string, string>>>> = {
-    attr: node.attributes,
-    meta: node.meta,
-    node: { "unique.id": node.id, "unique.name": node.name, datacenter: node.datacenter },
-  };
-  return scopes[scope]?.[key];
-}
-
 function exhaustedDimension(
   job: ModelJob,
-  { resources }: ModelNode,
+  node: ModelNode,
   present: readonly ModelJob[],
 ): string | undefined {
+  const { resources } = node;
   const { staticPort } = job;
   if (staticPort && present.some((each) => each.staticPort === staticPort)) {
     return `network: reserved port collision http=${staticPort}`;
   }
   const total = (of: (job: ModelJob) => number): number =>
     present.reduce((sum, each) => sum + of(each), of(job));
-  if (total(({ cpu }) => cpu) > resources.cpu) return "cpu";
+  if (job.gpus > 0 && total(({ gpus }) => gpus) > (resources.gpus ?? 0))
+    return "devices: no devices match request";
+  if (total(({ cores }) => cores) > CORES) return "cores";
+  if (total(({ cpu, cores }) => cpu + cores * coreMhzOf(node)) > resources.cpu) return "cpu";
   if (total(({ memoryMb }) => memoryMb) > resources.memoryMb) return "memory";
   return total(({ disk }) => disk.sizeMb) > resources.diskMb ? "disk" : undefined;
 }

@@ -108,6 +108,12 @@ export class Registrations {
     if (node) this.#state.updateNode(node, { ...describedBy(id, input), registerIndex });
   }
 
+  /** A client has found something new on its host. */
+  changed(node: ModelNode): void {
+    this.#state.updateNode(node, { changeIndex: ++this.#state.index });
+    if (takesWork(node)) this.#scheduler.nodeTakesWork();
+  }
+
   /** A living client was heard: it is in the state, and ready. */
   heard(nodeId: string, eligible = true): void {
     this.#state.leadership.whenLed(() => this.#hear(nodeId, eligible));

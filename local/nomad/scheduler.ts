@@ -1,6 +1,7 @@
 import { isDeepStrictEqual } from "node:util";
 import { plusSeconds } from "../clock.ts";
 import { Deployments } from "./deployments.ts";
+import { coreMhzOf } from "./fingerprint.ts";
 import { groupKey, groupsOf, jobKey, type ModelJob, onEveryNode } from "./job.ts";
 import { binPack, isCandidate, type Misfit, misfit } from "./placement.ts";
 import {
@@ -271,7 +272,7 @@ export class Scheduler {
     const kept = alike.filter((each) =>
       hasFailed(each)
         ? awaitsReschedule(each, job, now)
-        : (holdsPlace(each) || this.#countsAsDone(each)) && !this.#isReplaceable(each),
+        : (holdsPlace(each, this.#state) || this.#countsAsDone(each)) && !this.#isReplaceable(each),
     );
     const taken = new Set(kept.map(({ number }) => number));
     const free = [...Array(count).keys()].filter((number) => !taken.has(number));
@@ -309,7 +310,8 @@ export class Scheduler {
   }
 
   #fillNodes(job: ModelJob, allocations: readonly ModelAllocation[]): void {
-    const taken = new Set(allocations.filter(holdsPlace).map(({ nodeId }) => nodeId));
+    const holding = allocations.filter((each) => holdsPlace(each, this.#state));
+    const taken = new Set(holding.map(({ nodeId }) => nodeId));
     const failed = new Map(
       allocations.flatMap((each) =>
         each.clientStatus === "failed" && !each.nextId ? [[each.nodeId, each]] : [],
@@ -335,6 +337,7 @@ export class Scheduler {
       number,
       nodeId: node.id,
       nodeName: node.name,
+      coreMhz: coreMhzOf(node),
       job,
       previous,
       desiredStatus: "run",
@@ -406,9 +409,10 @@ function failedNodesOf(previous: ModelAllocation | null): string[] {
 }
 
 /** Its place needs nobody else: it runs, or was a batch task that is over. */
-function holdsPlace(allocation: ModelAllocation): boolean {
+function holdsPlace(allocation: ModelAllocation, { batchRules }: State): boolean {
   if (!terminal(allocation)) return true;
-  if (allocation.migrateDisablePlacement) return allocation.clientStatus !== "lost";
+  if (allocation.migrateDisablePlacement)
+    return allocation.clientStatus !== "lost" || batchRules === "2.0.4";
   const { type } = allocation.job;
   const mayEnd = type === "batch" || type === "sysbatch";
   const ended = allocation.clientStatus === "complete" || allocation.clientStatus === "failed";

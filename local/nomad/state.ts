@@ -26,7 +26,7 @@ export class State extends TimeAndChance {
   /** The longest that a lost allocation keeps its claim: `csi_volume_claim_gc_threshold` plus the interval. */
   claimGcSeconds = 600;
   /** The release of Nomad whose rules for stopped batch runs apply. */
-  batchRules: "1.7" | "1.11" = "1.11";
+  batchRules: "1.7" | "1.11" | "2.0.4" = "1.11";
   trackedVersions: number = TRACKED_JOB_VERSIONS.default;
   /** By job, the newest first. */
   readonly scalingEvents = new Map<string, readonly ScalingEvent[]>();
@@ -143,6 +143,8 @@ interface Resources {
   readonly cpu: number;
   readonly memoryMb: number;
   readonly diskMb: number;
+  /** The GPUs that its client has found so far. */
+  gpus?: number;
 }
 
 /** A drain that runs. */
@@ -187,6 +189,8 @@ export interface ModelNode {
   readonly createIndex: number;
   /** The index of its latest registration, if a copy of its client has registered. */
   registerIndex?: number;
+  /** The index at which its client last reported other resources. */
+  changeIndex?: number;
   status: "initializing" | "ready" | "down" | "disconnected";
   statusUpdatedAt: Date;
   eligible: boolean;
@@ -274,6 +278,8 @@ export interface ModelAllocation {
   readonly number: number;
   readonly nodeId: string;
   readonly nodeName: string;
+  /** The speed of each core that it reserves. */
+  readonly coreMhz: number;
   /** The version that it runs. */
   job: ModelJob;
   readonly createdAt: Date;
@@ -300,6 +306,8 @@ export interface ModelAllocation {
   nextId: string | null;
   /** The nodes on which its predecessors have failed, the latest last. */
   readonly failedOn: readonly string[];
+  /** Its client has stopped it at its job's `max_run_duration`. */
+  hasTimedOut?: true;
   /** When its client gave it up. */
   failedAt?: Date;
   /** `nomad job eval -force-reschedule` has marked it. */

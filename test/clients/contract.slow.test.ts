@@ -23,7 +23,7 @@ const { NOMAD_BIN, TEST_NOMAD_ADDR, TEST_NOMAD_TOKEN } = process.env;
 
 nomadContract("the model's HTTP face", startModelCluster);
 identityContract("the model's HTTP face", startModelCluster);
-for (const release of ["1.7", "1.11"] as const)
+for (const release of ["1.7", "1.11", "2.0.4"] as const)
   batchRunsContract("the model's HTTP face", release, () => startModelCluster(release));
 
 if (NOMAD_BIN) {

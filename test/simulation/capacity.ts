@@ -18,7 +18,9 @@ const submitted = (job: fc.Arbitrary<Omit<JobInput, "id">>, stopsAfter = fc.cons
         const { nomad } = world.cluster;
         const id = `extra-${nomad.state.jobs.size}`;
         world.changeJob(id);
-        nomad.registerJob({ id, ...input });
+        // By turns, so that a seed draws no further number.
+        const signals = nomad.state.jobs.size % 2 === 0 ? ["SIGTERM"] : [];
+        nomad.registerJob({ id, signals, ...input });
         if (seconds > 0) {
           world.later(seconds, () => {
             world.changeJob(id);

@@ -133,7 +133,13 @@ const job: fc.Arbitrary<JobInput> = fc
       freq: 4,
     }),
   })
-  .map(({ kind, ...job }) => ({ ...job, check: job.warmUpSeconds > 0, ...kind }));
+  .map(({ kind, ...job }) => ({
+    ...job,
+    check: job.warmUpSeconds > 0,
+    // A task that takes long to stop has a `kill_signal`.
+    signals: job.stopTakesSeconds > 15 ? ["SIGTERM"] : [],
+    ...kind,
+  }));
 
 export const setting: fc.Arbitrary<Setting> = fc.record({
   seed: fc.noShrink(fc.integer({ min: 1, max: 1_000_000 })),

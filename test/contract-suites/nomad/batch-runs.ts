@@ -3,6 +3,13 @@ import { createPoolsNomad } from "../../../lambdas/scale-pools/clients/nomad.ts"
 import { allocationsOf, type Cluster, operator } from "./clusters.ts";
 import { jobsIn, NO_DEADLINE, runOn } from "./jobs.ts";
 
+const SINCE_1_11 = [
+  ["a drain's deadline", "with", undefined],
+  ["a drain's deadline", "without", undefined],
+  ["a request", "with", "placed"],
+  ["a request", "without", "queued"],
+] as const;
+
 /** What becomes of a batch run that is stopped, by Nomad's release. */
 const RERUNS = {
   "1.7": [
@@ -11,12 +18,8 @@ const RERUNS = {
     ["a request", "with", "placed"],
     ["a request", "without", undefined],
   ],
-  "1.11": [
-    ["a drain's deadline", "with", undefined],
-    ["a drain's deadline", "without", undefined],
-    ["a request", "with", "placed"],
-    ["a request", "without", "queued"],
-  ],
+  "1.11": SINCE_1_11,
+  "2.0.4": SINCE_1_11,
 } as const;
 
 const AT_ONCE = { ...NO_DEADLINE, deadlineNanoseconds: -1 };
@@ -106,13 +109,17 @@ export function batchRunsContract(
       await expect(operator(cluster, "GET", `/v1/evaluations?${both}`)).rejects.toThrow("400");
     });
 
-    test("a lost run is replaced, also if a drain's deadline has stopped it before", async () => {
+    const isReplaced = release !== "2.0.4";
+    test(`a lost run is ${isReplaced ? "" : "not "}replaced if a drain's deadline has stopped it before`, async () => {
       const { node, spare, copies, read } = await startRun();
       await cluster.killClient(0);
       await nomad().drain(node.id, AT_ONCE);
       await until(async () => (await read()).clientStatus === "lost");
-      await until(async () => (await copies()).length > 0);
-      expect(await copies()).toMatchObject([{ nodeId: spare.id }]);
+      const end = cluster.now().getTime() + 3_000;
+      await until(async () =>
+        isReplaced ? (await copies()).length > 0 : cluster.now().getTime() >= end,
+      );
+      expect(await copies()).toMatchObject(isReplaced ? [{ nodeId: spare.id }] : []);
     });
   });
 }

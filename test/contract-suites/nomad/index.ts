@@ -13,6 +13,7 @@ import { repairsContract } from "./repairs.ts";
 import { rollingContract } from "./rolling.ts";
 import { nomadAclTokenContract, nomadKeysContract, nomadVariableContract } from "./rotation.ts";
 import { schedulingContract } from "./scheduling.ts";
+import { settingsContract } from "./settings.ts";
 import { systemJobsContract } from "./system-jobs.ts";
 import { volumesContract } from "./volumes.ts";
 
@@ -29,7 +30,7 @@ const PARTS = {
     smokeContract,
     collectionContract,
   ],
-  jobs: [groupsContract, schedulingContract, detailsContract],
+  jobs: [settingsContract, groupsContract, schedulingContract, detailsContract],
   volumes: [failuresContract, volumesContract],
   tasks: [probesContract, causesContract],
   drains: [systemJobsContract, drainContract],

@@ -24,7 +24,7 @@ export function startOwner(world: SeasonCluster): void {
     day: pool.capacity && pool.maxSize > nodes ? 8 * nodes - 1 : nodes + 2,
   };
   const services: JobInput[] = [
-    { ...usual, id: "web", count: web.night, memoryMb: eighth, canaries: 1 },
+    { ...usual, id: "web", count: web.night, memoryMb: eighth, canaries: 1, signals: ["SIGQUIT"] },
     { ...usual, id: "api", count: 2 },
     { ...usual, id: "shop", count: 1, canaries: 1 },
     { ...usual, id: "wiki", count: 1 },
@@ -44,7 +44,12 @@ export function startOwner(world: SeasonCluster): void {
     ? { count: 2, memoryMb: 5_000, nodePool: nodePoolOf(spot), runsSeconds: 2 * HOUR }
     : { count: 1, memoryMb: 2 * eighth, runsSeconds: 600 };
   world.repeat(2 * HOUR, DAY, () =>
-    nomad.registerJob({ ...batch, id: `report/periodic-${world.minute}`, type: "batch" }),
+    nomad.registerJob({
+      ...batch,
+      signals: ["SIGTERM"],
+      id: `report/periodic-${world.minute}`,
+      type: "batch",
+    }),
   );
 
   world.repeat(DAY + 10.5 * HOUR, 7 * DAY, () => {
