@@ -36,6 +36,8 @@ const NO_REQUIREMENTS: Partial<TaskGroup> = {
   volumes: [],
   staticPorts: [],
   distinctHosts: undefined,
+  cores: undefined,
+  devices: undefined,
   resources: { cpu: 0, memory: 0, disk: 0 },
 };
 

@@ -27,7 +27,9 @@ export function isKeptService({ group, own }: Service, policy: DisruptionPolicy)
  * free capacity.
  */
 function withoutResources(name: string, group: TaskGroup): Demand {
-  return { name, group: { ...group, resources: { cpu: 0, memory: 0, disk: 0 } } };
+  const resources = { cpu: 0, memory: 0, disk: 0 };
+  const devices = group.devices?.map((each) => ({ ...each, count: 0 }));
+  return { name, group: { ...group, resources, cores: undefined, devices } };
 }
 
 /** Whether Nomad could place the replica on the host, now or when the host has capacity. */

@@ -13,6 +13,18 @@ export function pinOf(
   });
 }
 
+/** Whether the constraint lists single nodes, so that no new node meets it. */
+export function namesNodes({ attribute, operator, value }: Constraint): boolean {
+  const [property, literal] = isUnique(value) ? [value, attribute] : [attribute, value];
+  if (!isUnique(property) || literal.startsWith("${")) return false;
+  if (operator !== "regexp") return /^(==?|is|set_contains.*)$/.test(operator);
+  const isWholeName = /^\^.*\$$/.test(literal) || ID_OR_ADDRESS.test(literal);
+  return isWholeName && matchesNames(literal, "") !== undefined;
+}
+
+/** Part of a node's or an instance's id, or an IPv4 address as in `ip-10-0-1-5`. */
+const ID_OR_ADDRESS = /[0-9a-f]{8}|(\d{1,3}\W{1,2}){3}\d/;
+
 /** Nomad's name for the properties in which all nodes differ. */
 export function isUnique(attribute: string): boolean {
   return /^\$\{(node|attr|meta)\.unique\./.test(attribute);

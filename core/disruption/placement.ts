@@ -1,13 +1,13 @@
 import {
-  type Constraint,
   type DistinctProperty,
   HOST_NETWORKS,
   type Host,
   type PlacedAllocation,
+  type Resources,
 } from "../cluster/ports/hosts.ts";
 import type { TaskGroup } from "../cluster/ports/workloads.ts";
-import { compareVersions } from "../contracts/versions.ts";
-import { isUnique, matchesNames } from "./pinning.ts";
+import { describeConstraint, isUnknown, meets, resolve } from "./constraints.ts";
+import { assignDevices } from "./devices.ts";
 import { missingVolume, unverifiableVolumes } from "./volumes.ts";
 
 /** Allocations of one task group that need a placement. */
@@ -181,8 +181,6 @@ function place(
   options: PlacementOptions,
 ): { readonly left?: Unplaced; readonly doubts: readonly string[] } {
   const { group, count = 1 } = demand;
-  const { namespace, jobId, resources } = group;
-  const allocation = { namespace, jobId, resources, group: group.name, ports: group.staticPorts };
   const quotas = group.distinctProperties.map((each) =>
     quotaOf(each, group, [...bins.map(({ host }) => host), ...(options.otherNodes ?? [])]),
   );
@@ -197,7 +195,10 @@ function place(
     for (; left > 0 && !whyNot(bin); left -= 1) {
       for (const what of unverifiable(demand, bin.host, options)) doubts.add(what);
       for (const quota of quotas) quota.take(bin.host);
-      bin.host = { ...bin.host, allocations: [...bin.host.allocations, allocation] };
+      bin.host = {
+        ...bin.host,
+        allocations: [...bin.host.allocations, allocationOn(bin.host, group)],
+      };
       bin.memory -= group.resources.memory;
     }
   }
@@ -208,6 +209,25 @@ function place(
   );
   return { left: { count: left, why, ...(needsZone && { needsZone }) }, doubts: [...doubts] };
 }
+
+function allocationOn(host: Host, group: TaskGroup): PlacedAllocation {
+  const { namespace, jobId, name, staticPorts: ports, cores, devices } = group;
+  return {
+    ...{ namespace, jobId, group: name, ports },
+    resources: resourcesOn(host, group),
+    ...(cores && { cores }),
+    ...(devices && { devices: assignDevices(devices, host).assigned }),
+  };
+}
+
+/** A reserved core also takes its MHz. */
+function resourcesOn({ properties }: Host, { resources, cores }: TaskGroup): Resources {
+  if (!cores) return resources;
+  return { ...resources, cpu: resources.cpu + cores * Number(properties.get(CORE_MHZ) ?? 0) };
+}
+
+const CORE_MHZ = "attr.cpu.frequency";
+const RESERVABLE_CORES = "attr.cpu.reservablecores";
 
 /**
  * Whether a migrating disk could not reach the host. A Nomad client may not read from a node of another node pool. The
@@ -231,7 +251,9 @@ function quotaOf(
     for (const each of node.allocations) if (isSibling(each, group, scope)) take(node);
   }
   const allows = (host: Host): boolean =>
-    resolve(attribute, host) !== undefined && usedAt(host) < limit;
+    isUnknown(attribute, host)
+      ? host.allocations.filter((each) => isSibling(each, group, scope)).length < limit
+      : resolve(attribute, host) !== undefined && usedAt(host) < limit;
   return { name: `distinct_property ${attribute}`, allows, take };
 }
 
@@ -259,7 +281,21 @@ function whyUnfit(group: TaskGroup, host: Host): string | undefined {
   );
   if (network) return `no host network ${network}`;
   const unmet = constraints.find((each) => meets(each, host) === false);
-  return unmet && describe(unmet);
+  return unmet && describeConstraint(unmet);
+}
+
+/**
+ * Whether the job's own constraints choose nodes with another value of a property than the host's. A host that lacks the
+ * property, or the version that Nomad demands of it, may have been set up wrongly instead.
+ */
+export function isBoundElsewhere(group: TaskGroup, host: Host): boolean {
+  const hasOtherObstacle = whyInfeasible({ name: "[0]", group }, host) !== undefined;
+  return group.constraints.some(
+    (each) =>
+      each.operator !== "semver" &&
+      Boolean(resolve(each.attribute, host)) &&
+      !(meets(each, host) ?? hasOtherObstacle),
+  );
 }
 
 /** For a wildcard pattern, only the prefix before the first `*` is compared. */
@@ -291,8 +327,18 @@ function whyFull(group: TaskGroup, host: Host): string | undefined {
     host.allocations.some(({ ports }) => ports.includes(each)),
   );
   if (port) return `port ${port} is taken`;
-  const short = DIMENSIONS.find((what) => free(host, what) < group.resources[what]);
+  const device = group.devices && assignDevices(group.devices, host).unmet;
+  if (device) return `no free device ${device.name}`;
+  if (group.cores && freeCores(host) < group.cores) return "not enough cores";
+  const needed = resourcesOn(host, group);
+  const short = DIMENSIONS.find((what) => free(host, what) < needed[what]);
   return short && `not enough ${short}`;
+}
+
+/** Infinite if the host does not say how many cores it has. */
+function freeCores({ properties, allocations }: Host): number {
+  const reservable = Number(properties.get(RESERVABLE_CORES) ?? Number.POSITIVE_INFINITY);
+  return allocations.reduce((left, { cores = 0 }) => left - cores, reservable);
 }
 
 /** The amount of a resource that the host's allocations leave free. */
@@ -315,12 +361,17 @@ export function unverifiable(
     ...group.constraints
       .filter((each) => meets(each, host) === undefined)
       .filter(({ attribute, value }) => differs(attribute) || differs(value))
-      .map(describe),
+      .map(describeConstraint),
     ...group.distinctProperties
       .filter(({ attribute }) => !otherNodes && differs(attribute))
       .map(({ attribute }) => `distinct_property ${attribute}`),
     ...unverifiableVolumes(demand, host),
-    ...(group.hasOtherResources ? ["devices or cores"] : []),
+    ...(group.devices ?? [])
+      .filter(({ hasConstraints }) => hasConstraints || !host.devices)
+      .map(({ name }) => `device ${name}`),
+    ...(group.cores && ![CORE_MHZ, RESERVABLE_CORES].every((key) => host.properties.has(key))
+      ? ["reserved cores"]
+      : []),
   ];
 }
 
@@ -341,51 +392,4 @@ export function isAsPreferred({ preferences = [] }: TaskGroup, host: Host, origi
 /** Whether a move from the origin to the host leaves the job's spread as it is. */
 export function keepsSpread({ spreadOver = [] }: TaskGroup, host: Host, origin: Host): boolean {
   return spreadOver.every((attribute) => resolve(attribute, host) === resolve(attribute, origin));
-}
-
-/**
- * Whether the host meets the constraint; undefined if only Nomad can tell. That includes most regular expressions, which could
- * backtrack catastrophically.
- */
-function meets({ attribute, operator, value }: Constraint, host: Host): boolean | undefined {
-  const [left, right] = [resolve(attribute, host), resolve(value, host)];
-  if (operator === "!=" || operator === "not") return left !== right;
-  if (operator === "is_not_set") return left === undefined;
-  if (left === undefined || right === undefined) return false;
-  const items = (text: string): string[] => text.split(",").map((item) => item.trim());
-  const isContained = (item: string): boolean => items(left).includes(item);
-  switch (operator) {
-    case "is_set":
-      return true;
-    case "=":
-    case "==":
-    case "is":
-      return left === right;
-    case "set_contains":
-    case "set_contains_all":
-      return items(right).every(isContained);
-    case "set_contains_any":
-      return items(right).some(isContained);
-    case "regexp":
-      return isUnique(attribute) ? matchesNames(right, left) : undefined;
-    case "semver":
-      return isAtLeast(left, right);
-    default:
-      return undefined;
-  }
-}
-
-/** Handles only release versions, and constraints of the form that Nomad adds to jobs by itself, such as `>= 1.7.0-a`. */
-function isAtLeast(version: string, constraint: string): boolean | undefined {
-  const [, least] = /^>= ?(\d+\.\d+\.\d+)(-\w+)?$/.exec(constraint) ?? [];
-  const isRelease = /^\d+\.\d+\.\d+(\+\w+)?$/.test(version);
-  return least && isRelease ? compareVersions(version, least) >= 0 : undefined;
-}
-
-function resolve(target: string, { properties }: Host): string | undefined {
-  return target.startsWith("${") ? properties.get(target.slice(2, -1)) : target;
-}
-
-function describe({ attribute, operator, value }: Constraint): string {
-  return `constraint ${attribute} ${operator} ${value}`.trim();
 }

@@ -3,11 +3,7 @@ import type { ClusterNode, Failure } from "../../core/cluster/picture.ts";
 import { isSchedulable } from "../../core/cluster/picture.ts";
 import type { Host } from "../../core/cluster/ports/hosts.ts";
 import type { TaskGroup } from "../../core/cluster/ports/workloads.ts";
-import type {
-  CapacityItem,
-  NodeTemplate,
-  WaitingJob,
-} from "../../core/contracts/stored/capacity.ts";
+import type { CapacityItem, WaitingJob } from "../../core/contracts/stored/capacity.ts";
 import { listed, oneLine } from "../../core/contracts/util/text.ts";
 import { earlier, secondsBetween } from "../../core/contracts/util/time.ts";
 import { describeAlternatives } from "../../core/disruption/alternatives.ts";
@@ -22,6 +18,7 @@ import {
 import { hasCsiVolumes, ZONE } from "../../core/disruption/volumes.ts";
 import { statusOf } from "../../core/nodes/status.ts";
 import { isEmpty, NOT_JOINING, type NodeGroup } from "./node-group.ts";
+import { newHost } from "./node-template.ts";
 import { missingNodes } from "./spare.ts";
 import { type Drain, familyOf, isEntryOf, type Queued, type Survey } from "./survey.ts";
 
@@ -68,9 +65,9 @@ export function planGrowth(survey: Survey): Growth {
       (node) => removalRequested.has(node.instanceId) && !isSchedulable(node),
     ),
   );
-  const usable = new Set<Host>([...survey.nodes.filter(isSchedulable), ...cordonedForRemoval]);
+  const usable = new Set([...survey.nodes.filter(isSchedulable), ...cordonedForRemoval]);
   const present = {
-    hosts: [...usable].map(ignoringCsiPlugins),
+    hosts: [...usable].map(asStarting),
     otherNodes: survey.nodes.filter((each) => !usable.has(each)),
   };
   const largestFirst = survey.queue.toSorted(
@@ -85,15 +82,45 @@ export function planGrowth(survey: Survey): Growth {
       detail: oneLine(job.detail, MAX_TEXT_LENGTH),
     };
   });
-  const drains = planUrgentDrains(present.hosts, scaleUps, survey);
+  const forDrains = hostsForDrains([...usable], survey).map((host, index) => ({
+    ...host,
+    // With what is planned for the waiting jobs.
+    allocations: present.hosts[index]?.allocations ?? host.allocations,
+  }));
+  const drains = planUrgentDrains(forDrains, scaleUps, survey);
   planBlockedDrains(scaleUps, survey);
   planSpareCapacity(scaleUps, survey);
   return { scaleUps, drains, jobs: jobs.sort((a, b) => a.since.getTime() - b.since.getTime()) };
 }
 
-/** A new node is ready before its CSI plugins are. That is no reason to add another node or to reject this one. */
-function ignoringCsiPlugins(host: Host): Host {
-  return { ...host, csiPlugins: undefined };
+/** A new node is ready before its CSI plugins and devices are. That is no reason to add another node or to reject this one. */
+function asStarting(host: Host): Host {
+  return {
+    ...host,
+    csiPlugins: undefined,
+    devices: host.devices?.length ? host.devices : undefined,
+  };
+}
+
+/**
+ * The nodes as a drain may count on them. A waiting job tries out whether a group's nodes get devices, but a drain expects
+ * devices only from groups that have them.
+ */
+function hostsForDrains(nodes: readonly ClusterNode[], survey: Survey): Host[] {
+  const withDevices = new Set(
+    survey.nodeGroups.flatMap((each) => (hasDevices(each, survey) ? [...each.nodes.values()] : [])),
+  );
+  return nodes.map((node) =>
+    withDevices.has(node) ? asStarting(node) : { ...asStarting(node), devices: node.devices },
+  );
+}
+
+/** A draining node is no longer part of its group's template, so it is asked too. */
+function hasDevices(group: NodeGroup, { drains }: Survey): boolean {
+  return (
+    group.memory.template?.devices !== undefined ||
+    drains.some(({ nodeGroup, node }) => nodeGroup === group && node.devices?.length)
+  );
 }
 
 /**
@@ -139,9 +166,7 @@ function planJob(
   const isUnexplained =
     evaluation !== undefined &&
     secondsBetween(job.fitsSince ?? survey.now, survey.now) >=
-      (hasCsiVolumes(group) || group.hasOtherResources
-        ? PLUGIN_PLACEMENT_SECONDS
-        : PLACEMENT_SECONDS);
+      (hasCsiVolumes(group) || group.devices ? PLUGIN_PLACEMENT_SECONDS : PLACEMENT_SECONDS);
   for (const { nodeGroup } of ofPool) {
     const isOnTrial = job.tried.includes(nodeGroup.name) && !job.refusedBy.includes(nodeGroup.name);
     if (!isOnTrial || !newNodesDoNotHelp(nodeGroup, demand, survey, isUnexplained)) continue;
@@ -204,7 +229,7 @@ function waitingJobOf(
 ): WaitingJob {
   const known = before.jobs.find((each) => isEntryOf(each, group));
   const isSame = known?.version === version && count >= known.count;
-  const same = isSame && !(group.hasOtherResources && isRetryDue(known, now)) ? known : undefined;
+  const same = isSame && !(group.devices && isRetryDue(known, now)) ? known : undefined;
   // A change of the group's launch settings drops its template. The refusal goes with it, since new nodes may differ.
   const hasTemplate = (name: string): boolean =>
     nodeGroups.some((nodeGroup) => nodeGroup.name === name && nodeGroup.memory.template);
@@ -250,7 +275,7 @@ function newNodesDoNotHelp(
   // The demand seems to fit on the newest node, but does not run there. For a job with devices, that proves something
   // only if the node is empty: otherwise another job may have taken the devices.
   if (!whyNoFit(demand, newest, survey)) {
-    return isUnexplained && (isEmpty(newest) || !demand.group.hasOtherResources);
+    return isUnexplained && (isEmpty(newest) || !demand.group.devices);
   }
   // Auto Scaling launches in the emptiest zone, so each other zone may get two nodes before the required zone gets one.
   const { template } = nodeGroup.memory;
@@ -263,7 +288,7 @@ function newNodesDoNotHelp(
 /** Why the host, which may be a new one, can't take one more allocation of the demand. */
 function whyNoFit(demand: Demand, host: Host, { nodes }: Survey): string | undefined {
   const otherNodes = nodes.filter((each) => each !== host);
-  return simulatePlacement([demand], [ignoringCsiPlugins(host)], { otherNodes }).unplaced[0]?.why;
+  return simulatePlacement([demand], [asStarting(host)], { otherNodes }).unplaced[0]?.why;
 }
 
 function runsOn({ allocations }: ClusterNode, { group }: Demand): boolean {
@@ -305,7 +330,7 @@ function assessNewNode(
   if (unverifiable(demand, host).length === 0) return { isCertain: fitsInEveryZone };
   const nodes = [...nodeGroup.nodes.values()].filter(isSchedulable);
   const isProven = nodes.some((node) => runsOn(node, demand));
-  const isFiltered = failure?.kind === "filtered" && !demand.group.hasOtherResources;
+  const isFiltered = failure?.kind === "filtered" && !demand.group.devices;
   if (isFiltered && fitsInEveryZone && !isProven && nodes.length > 0) {
     return { refusal: "Nomad's constraint checks exclude the group's nodes", isCertain: false };
   }
@@ -443,9 +468,10 @@ function planBlockedDrains(scaleUps: readonly ScaleUp[], survey: Survey): void {
   for (const drains of byPool.values()) {
     for (const drain of drains.slice(0, MAX_DRAINS.blocked)) {
       const { node, nodeGroup } = drain;
-      const others = survey.nodes
-        .filter((each) => each !== node && isSchedulable(each))
-        .map(ignoringCsiPlugins);
+      const others = hostsForDrains(
+        survey.nodes.filter((each) => each !== node && isSchedulable(each)),
+        survey,
+      );
       const { unplaced } = simulatePlacement(demandsOn(node, nodeGroup, survey), others, {
         origin: node,
       });
@@ -472,6 +498,7 @@ function planNodesForDrain(
   for (const scaleUp of ofPool) scaleUp.isWanted = true;
   return unplaced.flatMap((demand) => {
     const options = ofPool.flatMap((scaleUp) => {
+      if (demand.group.devices && !hasDevices(scaleUp.nodeGroup, survey)) return [];
       const { refusal, isCertain } = assessNewNode(scaleUp.nodeGroup, demand, survey);
       return refusal || newNodesDoNotHelp(scaleUp.nodeGroup, demand, survey, false)
         ? []
@@ -493,25 +520,4 @@ export function demandsOn(
     const { count, ...demand } = demandOf(allocation.name, group, config.disruption);
     return Array<Demand>(count ?? 1).fill(demand);
   });
-}
-
-const NO_RESOURCES = { cpu: 0, memory: 0, disk: 0 };
-const hostsByTemplate = new WeakMap<NodeTemplate, Host>();
-
-/** @param zone @default that of the node from which the template was learned */
-function newHost(template: NodeTemplate, zone?: string): Host {
-  const system = {
-    namespace: "",
-    jobId: "",
-    group: "",
-    resources: NO_RESOURCES,
-    ports: template.ports,
-  };
-  const host = hostsByTemplate.get(template) ?? {
-    ...template,
-    properties: new Map(template.properties),
-    allocations: [system],
-  };
-  hostsByTemplate.set(template, host);
-  return zone ? { ...host, properties: new Map(host.properties).set(ZONE, zone) } : host;
 }

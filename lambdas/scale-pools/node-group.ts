@@ -10,17 +10,13 @@ import type { Mode } from "../../core/cluster/ports/index.ts";
 import { type Group, nodesOf } from "../../core/contracts/config/groups.ts";
 import type { InstanceId } from "../../core/contracts/ids.ts";
 import { isInService } from "../../core/contracts/lifecycle.ts";
-import type {
-  CapacityItem,
-  NodeTemplate,
-  ScalingGroupState,
-} from "../../core/contracts/stored/capacity.ts";
+import type { CapacityItem, ScalingGroupState } from "../../core/contracts/stored/capacity.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
-import { free } from "../../core/disruption/placement.ts";
 import { backoffSecondsLeft, scaleUpBreaker } from "../../core/health/breaker.ts";
 import type { NodeRecord } from "../../core/nodes/record.ts";
 import { type NodeStatus, statusOf } from "../../core/nodes/status.ts";
 import { failedZoneOf } from "./failed-zone.ts";
+import { templateOf } from "./node-template.ts";
 
 /** An Auto Scaling group with its Nomad nodes. */
 export interface NodeGroup extends SizedGroup {
@@ -57,6 +53,10 @@ export function isEmpty({ allocations }: ClusterNode): boolean {
 
 export function isSystem({ jobType }: RunningAllocation): boolean {
   return jobType === "system";
+}
+
+export function withSystemJobsOnly(node: ClusterNode): ClusterNode {
+  return { ...node, allocations: node.allocations.filter(isSystem) };
 }
 
 /**
@@ -161,7 +161,9 @@ export function nodeGroupOf(
   const current = [...nodes.values()].filter(
     (each) => isSchedulable(each) && each.index > outdatedIndex,
   );
-  const template = templateOf(current) ?? (isLaunchChanged ? undefined : previous?.template);
+  const template =
+    templateOf(current.map(withSystemJobsOnly)) ??
+    (isLaunchChanged ? undefined : previous?.template);
   const memory = {
     ...previous,
     name,
@@ -201,33 +203,4 @@ function launchingOf(
   const ids = members.filter(countsTowardsSize).map(({ instanceId }) => instanceId);
   const digest = hash("sha1", `${desiredCapacity} ${ids.sort()}`);
   return previous?.launching?.digest === digest ? previous.launching : { digest, since: now };
-}
-
-/** Limits a template's properties: a Nomad client can have any amount of metadata, and the record has to stay small. */
-const MAX_PROPERTIES = 200;
-const MAX_PROPERTY_LENGTH = 200;
-
-/**
- * Models the group's future nodes on its largest node. Ties go to the node with the most system jobs, since a node that
- * has just joined may not run all of them yet.
- */
-function templateOf(nodes: readonly ClusterNode[]): NodeTemplate | undefined {
-  const [largest] = nodes
-    .map((node) => ({ ...node, allocations: node.allocations.filter(isSystem) }))
-    .sort(
-      (a, b) =>
-        b.capacity.memory - a.capacity.memory || b.allocations.length - a.allocations.length,
-    );
-  if (!largest) return undefined;
-  const left = (dimension: keyof NodeTemplate["capacity"]): number => free(largest, dimension);
-  const properties = [...largest.properties].filter(
-    ([key, value]) => !key.includes(".unique.") && key.length + value.length <= MAX_PROPERTY_LENGTH,
-  );
-  return {
-    properties: properties.slice(0, MAX_PROPERTIES),
-    drivers: [...new Set(nodes.flatMap(({ drivers }) => drivers))],
-    volumes: largest.volumes.filter(({ isDynamic }) => !isDynamic),
-    capacity: { cpu: left("cpu"), memory: left("memory"), disk: left("disk") },
-    ports: largest.allocations.flatMap(({ ports }) => ports),
-  };
 }

@@ -1,7 +1,7 @@
 import type { ClusterNode } from "../../core/cluster/picture.ts";
 import type { CapacityPolicy } from "../../core/contracts/config/capacity.ts";
 import { free } from "../../core/disruption/placement.ts";
-import { isSystem, type NodeGroup, zonesOf } from "./node-group.ts";
+import { isSystem, type NodeGroup, withSystemJobsOnly, zonesOf } from "./node-group.ts";
 import type { Survey } from "./survey.ts";
 
 export const DIMENSIONS = ["cpu", "memory"] as const;
@@ -9,7 +9,7 @@ type Dimension = (typeof DIMENSIONS)[number];
 
 /** A node's capacity, minus what its system jobs reserve. */
 export function allocatable(node: ClusterNode, dimension: Dimension): number {
-  return free({ ...node, allocations: node.allocations.filter(isSystem) }, dimension);
+  return free(withSystemJobsOnly(node), dimension);
 }
 
 /** The calculation of `capacity.spare`. Growing and shrinking share it, so that neither undoes the other. */

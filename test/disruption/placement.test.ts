@@ -224,11 +224,63 @@ test.each([
   );
 });
 
-test("devices are for Nomad to judge, and without a host nothing fits", () => {
-  const demands = [demand({ Tasks: [task(1, { Resources: { Devices: [{}] } })] })];
-  expect(simulatePlacement(demands, [host()]).unverified).toMatchObject([
-    { what: "devices or cores" },
-  ]);
+const needing = (Resources) => demand({ Tasks: [task(1, { Resources })] });
+const gpus = (Name, ...healthy) => ({
+  ...{ Vendor: "nvidia", Type: "gpu", Name },
+  Instances: healthy.map((Healthy) => ({ Healthy })),
+});
+
+test.each([
+  ["gpu", 1, 3],
+  ["nvidia/gpu", 2, 1],
+  ["nvidia/gpu", 3, 0],
+  ["nvidia/gpu/A10", 1, 1],
+  ["amd/gpu", 1, 0],
+])("of the replicas that need the device %s %i times, %i fit", (Name, Count, fit) => {
+  const Devices = [gpus("T4", true, true, false), gpus("A10", true)];
+  const { devices } = readNode({ NodeResources: { Devices } });
+  const demands = [{ ...needing({ Devices: [{ Name, Count }] }), count: 5 }];
+  expect(simulatePlacement(demands, [{ ...host(), devices }])).toMatchObject({
+    unplaced: [{ count: 5 - fit, why: `no free device ${Name}` }],
+    unverified: [],
+  });
+});
+
+test.each([
+  [200, 1, "not enough cores"],
+  [400, 2, "not enough cpu"],
+])("of three cores with %i MHz, four replicas lack %i: %s", (mhz, count, why) => {
+  const cpu = { "attr.cpu.frequency": `${mhz}`, "attr.cpu.reservablecores": "3" };
+  const properties = new Map([...host().properties, ...Object.entries(cpu)]);
+  const demands = [{ ...needing({ Cores: 1 }), count: 4 }];
+  expect(simulatePlacement(demands, [{ ...host(), properties }])).toMatchObject({
+    unplaced: [{ count, why }],
+    unverified: [],
+  });
+});
+
+test.each([
+  ["reserved cores", { Cores: 1 }, undefined],
+  ["device gpu", { Devices: [{ Name: "gpu" }] }, undefined],
+  ["device gpu", { Devices: [{ Name: "gpu", Constraints: [{}] }] }, ["nvidia/gpu/T4"]],
+])("Nomad has to judge %s for %j on a host with the devices %j", (what, resources, devices) => {
+  const { unverified } = simulatePlacement([needing(resources)], [{ ...host(), devices }]);
+  expect(unverified).toMatchObject([{ what }]);
+});
+
+test.each([
+  ["v1.2.3", true],
+  ["v0.3.1", false],
+  ["2.0.6-dev", true],
+  ["0.4.0-rc1", "unverified"],
+])("the version %s is at least 0.4.0: %s", (version, expected) => {
+  const demands = [demand(where("meta.rack", "semver", ">= 0.4.0"))];
+  const { unplaced, unverified } = simulatePlacement(demands, [host(version)]);
+  expect(unverified.length > 0 ? "unverified" : unplaced.length === 0).toBe(expected);
+});
+
+test("without a host nothing fits", () => {
+  const demands = [demand()];
   expect(simulatePlacement(demands, []).unplaced).toMatchObject([{ why: "no eligible node" }]);
 });
 

@@ -1,5 +1,5 @@
 import { SweepItem } from "../../core/contracts/stored/sweep-item.ts";
-import { SWEEP_ITEM } from "../../core/contracts/stored/table.ts";
+import { RUNS_PARTITION, SWEEP_ITEM } from "../../core/contracts/stored/table.ts";
 import { fromStored } from "../../core/engine/stored.ts";
 import { ALARMS } from "../../infra/constructs/alarm-table.ts";
 import type { ClientGroup } from "../../local/cluster.ts";
@@ -14,7 +14,7 @@ import {
   TERMINATE_HOOK,
   WHOLE_CLUSTER,
 } from "./launches.ts";
-import { startRunbooks } from "./runbooks.ts";
+import { ask, startRunbooks } from "./runbooks.ts";
 import { GROUP, type Scenario } from "./scenario.ts";
 
 /** A cluster that a team has built without Drover: its machines boot for minutes, wait for no introduction, and join as eligible. */
@@ -58,6 +58,14 @@ export async function attachedWorld(
   startRunbooks(world);
   await world.startWork(job);
   return Object.assign(world, { sweep: sweeps && (await startSettledSweeping(world)) });
+}
+
+/** Asks for a runbook, and waits for the end of its run. @returns how the run has ended. */
+export async function runToEnd(world: Scenario, runbook: string, detail: Record<string, unknown>) {
+  const sk = ask(world, runbook, detail);
+  const finished = () => world.ports.table.get({ pk: RUNS_PARTITION, sk })?.finished;
+  for (let minute = 0; minute < 90 && !finished(); minute++) await world.clock.advance(60);
+  return finished();
 }
 
 /** The team's own boot script gives all Consul agents one token, which is not Drover's to revoke. */

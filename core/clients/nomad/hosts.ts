@@ -3,7 +3,7 @@ import type { RunningAllocation } from "../../cluster/picture.ts";
 import { HOST_NETWORKS, type Host, type Topology } from "../../cluster/ports/hosts.ts";
 import { isPlainObject } from "../../contracts/stored/formats.ts";
 import { JobType } from "./allocations.ts";
-import { entriesOf, Lifecycle, listOf, peak } from "./task-groups.ts";
+import { entriesOf, Lifecycle, listOf, Networks, peak } from "./task-groups.ts";
 
 const ResourcesBody = z.object({
   Cpu: z.object({ CpuShares: z.number().optional() }).nullish(),
@@ -17,7 +17,29 @@ const resourcesOf = (all: z.infer<typeof ResourcesBody> | null | undefined) => (
 });
 const Resources = ResourcesBody.nullish().transform(resourcesOf);
 
+const DeviceGroup = z.object({ Vendor: z.string(), Type: z.string(), Name: z.string() });
+
+function deviceOf({ Vendor, Type, Name }: z.infer<typeof DeviceGroup>): string {
+  return `${Vendor}/${Type}/${Name}`;
+}
+
+const TaskResources = ResourcesBody.extend({
+  Cpu: z
+    .object({ CpuShares: z.number().optional(), ReservedCores: z.array(z.number()).nullish() })
+    .nullish(),
+  Devices: listOf(DeviceGroup.extend({ DeviceIDs: listOf(z.string()) })),
+  Networks,
+})
+  .nullish()
+  .transform((all) => ({
+    ...resourcesOf(all),
+    cores: all?.Cpu?.ReservedCores ?? [],
+    devices: all?.Devices.flatMap((each) => each.DeviceIDs.map(() => deviceOf(each))) ?? [],
+    ports: all?.Networks.flatMap((each) => each.ReservedPorts) ?? [],
+  }));
+
 const NodeResources = ResourcesBody.extend({
+  Devices: listOf(DeviceGroup.extend({ Instances: listOf(z.object({ Healthy: z.boolean() })) })),
   NodeNetworks: listOf(
     z.object({ Addresses: listOf(z.object({ Alias: z.string().default("") })) }),
   ),
@@ -25,6 +47,9 @@ const NodeResources = ResourcesBody.extend({
   .nullish()
   .transform((all) => ({
     ...resourcesOf(all),
+    devices: (all?.Devices ?? []).flatMap((each) =>
+      each.Instances.flatMap(({ Healthy }) => (Healthy ? deviceOf(each) : [])),
+    ),
     addresses: all?.NodeNetworks.flatMap((each) => each.Addresses) ?? [],
   }));
 
@@ -74,7 +99,7 @@ export const Placed = z.object({
   DesiredStatus: z.string().default("run"),
   AllocatedResources: z
     .object({
-      Tasks: entriesOf(Resources),
+      Tasks: entriesOf(TaskResources),
       TaskLifecycles: z.record(z.string(), Lifecycle).nullish(),
       Shared: z.object({ DiskMB: z.number(), Ports: listOf(z.object({ Value: z.number() })) }),
     })
@@ -113,6 +138,7 @@ export function hostOf(node: z.infer<typeof HostBody>): Host {
         NodeInfo?.AccessibleTopology ?? new Map(),
       ]),
     ),
+    devices: total.devices,
     capacity: { cpu: usable("cpu"), memory: usable("memory"), disk: usable("disk") },
     allocations: [],
   };
@@ -133,6 +159,10 @@ export function allocationOf({
 }: Placed): RunningAllocation {
   const used = (what: "cpu" | "memory"): number =>
     peak((all?.Tasks ?? []).map(([name, task]) => [all?.TaskLifecycles?.[name], task[what] ?? 0]));
+  const tasks = all?.Tasks.map(([, task]) => task) ?? [];
+  const cores = tasks.flatMap((task) => task.cores).length;
+  const devices = tasks.flatMap((task) => task.devices);
+  const ports = [...(all?.Shared.Ports ?? []), ...tasks.flatMap((task) => task.ports)];
   return {
     name: Name,
     jobType,
@@ -141,6 +171,8 @@ export function allocationOf({
     group: TaskGroup,
     ...(DesiredStatus !== "run" && { isStopping: true }),
     resources: { cpu: used("cpu"), memory: used("memory"), disk: all?.Shared.DiskMB ?? 0 },
-    ports: all?.Shared.Ports.map(({ Value }) => Value) ?? [],
+    ports: ports.map(({ Value }) => Value),
+    ...(cores > 0 && { cores }),
+    ...(devices.length > 0 && { devices }),
   };
 }

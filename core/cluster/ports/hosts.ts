@@ -21,6 +21,15 @@ export interface DistinctProperty {
   readonly scope: "job" | "group";
 }
 
+/** A `device` block. */
+export interface DeviceRequest {
+  /** `type`, `vendor/type` or `vendor/type/model`. */
+  readonly name: string;
+  readonly count: number;
+  /** Only Nomad can judge the block's constraints. */
+  readonly hasConstraints: boolean;
+}
+
 /** The segments of a CSI topology, such as `topology.kubernetes.io/zone`, with their values. */
 export type Topology = ReadonlyMap<string, string>;
 
@@ -34,11 +43,15 @@ export const HOST_NETWORKS = "node.host_networks";
 export interface Host {
   /** What constraints can refer to, by names such as `node.pool`, `attr.kernel.name` and `meta.rack`. */
   readonly properties: ReadonlyMap<string, string>;
+  /** For a future node: whether Drover does not know a property that is missing from `properties`. */
+  readonly isUnknown?: (property: string) => boolean;
   /** Only the healthy drivers. */
   readonly drivers: readonly string[];
   readonly volumes: readonly HostVolume[];
   /** Its healthy CSI node plugins, by id. Undefined for a node whose plugins are yet to start. */
   readonly csiPlugins?: ReadonlyMap<string, Topology> | undefined;
+  /** `vendor/type/model` of each healthy device, such as a GPU. Undefined for a node that may have yet to find its devices. */
+  readonly devices?: readonly string[] | undefined;
   /** Without what the client reserves for itself. */
   readonly capacity: Resources;
   /** The pending and running allocations. */
@@ -59,4 +72,8 @@ export interface PlacedAllocation {
   readonly group: string;
   readonly resources: Resources;
   readonly ports: readonly number[];
+  /** How many cores it reserves. Their MHz are part of `resources`. */
+  readonly cores?: number;
+  /** As in `Host.devices`. */
+  readonly devices?: readonly string[];
 }

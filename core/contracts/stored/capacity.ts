@@ -57,7 +57,11 @@ const Resources = z.object({ cpu: z.number(), memory: z.number(), disk: z.number
 /** The expected shape of a group's new node, learned from its largest node. The template is kept when the group has no nodes. */
 const NodeTemplate = z.object({
   properties: z.array(z.tuple([z.string(), z.string()])),
+  /** The names of the properties that were left out, besides the unique ones. Without this list, any may have been left out. */
+  omitted: z.array(z.string()).optional(),
   drivers: z.array(z.string()),
+  /** `vendor/type/model` of each device. Missing if the node had found none. */
+  devices: z.array(z.string()).optional(),
   volumes: z.array(z.object({ name: z.string(), readOnly: z.boolean() })),
   /** The capacity that remains after system jobs. */
   capacity: Resources,
