@@ -11,6 +11,7 @@ export interface CheckedReplica extends JobRef {
   readonly id: string;
   readonly nodeId: string;
   readonly checkedBy: NonNullable<TaskGroup["checkedBy"]>;
+  readonly readinessChecks: TaskGroup["readinessChecks"];
 }
 
 export interface CheckSources<Replica> {
@@ -92,11 +93,14 @@ function unreadFrom(error: unknown): CheckState {
 /** Asks Consul about each replica's node. That suits a few replicas of a large cluster. */
 export function consulByNode(
   consul: Pick<Consul, "checks"> | undefined,
-): CheckSources<{ readonly id: string; readonly nodeName: string }>["consul"] {
-  return async ({ id, nodeName }) => {
+): CheckSources<CheckedReplica & { readonly nodeName: string }>["consul"] {
+  return async ({ id, nodeName, readinessChecks }) => {
     const checks = (await consul?.checks(nodeName)) ?? [];
     // Nomad puts the allocation's id into its service ids. A failing node check hides all services on the node.
-    const relevant = checks.filter(({ serviceId }) => !serviceId || serviceId.includes(id));
+    const relevant = checks.filter(
+      ({ serviceId, name }) =>
+        !serviceId || (serviceId.includes(id) && !readinessChecks?.includes(name)),
+    );
     if (relevant.some(({ status }) => status !== "passing" && status !== "warning")) return false;
     return relevant.some(({ serviceId }) => serviceId) || undefined;
   };
@@ -110,10 +114,11 @@ export function consulAtOnce(
   list: ConsulChecks | undefined,
 ): CheckSources<CheckedReplica>["consul"] {
   let response: ReturnType<ConsulChecks>;
-  return async ({ id }) => {
+  return async ({ id, readinessChecks = [] }) => {
     response ??= list?.();
-    const { passes, isFiltered } = (await response) ?? {};
-    if (!isFiltered || passes?.has(id)) return passes?.get(id);
+    const { failing, isFiltered } = (await response) ?? {};
+    if (!isFiltered || failing?.has(id))
+      return failing?.get(id)?.every((name) => readinessChecks.includes(name));
     throw new PortError(
       "consul",
       "denied",

@@ -226,11 +226,17 @@ async function findLost(
 /** @returns the states of the checks by the id of the replica. Empty if the task group has no checks. */
 async function readChecks(
   { nomad, consul }: ServicePorts,
-  { namespace, jobId, checkedBy }: TaskGroup,
+  { namespace, jobId, checkedBy, readinessChecks }: TaskGroup,
   replicas: readonly Replica[],
 ): Promise<Map<string, CheckState>> {
   if (!checkedBy) return new Map();
-  const checked = replicas.map((each) => ({ ...each, namespace, jobId, checkedBy }));
+  const checked = replicas.map((each) => ({
+    ...each,
+    namespace,
+    jobId,
+    checkedBy,
+    readinessChecks,
+  }));
   const { read, stateOf } = openChecks<CheckedReplica & Replica>(
     { nomad, consul: consulByNode(consul) },
     { requests: MAX_CHECKED, concurrency: checked.length },

@@ -102,8 +102,10 @@ export function checkedOn(nodeId: string, allocations: readonly Allocation[]): N
   return allocations.flatMap((each) => {
     const { id, namespace, jobId, group, outline } = each;
     const isUnhealthy = startedUnhealthy(each);
-    const { checkedBy } = outline;
+    const { checkedBy, readinessChecks } = outline;
     const runs = each.desiredStatus === "run" && each.clientStatus === "running";
-    return runs && checkedBy ? { id, namespace, jobId, group, nodeId, checkedBy, isUnhealthy } : [];
+    return runs && checkedBy
+      ? { id, namespace, jobId, group, nodeId, checkedBy, readinessChecks, isUnhealthy }
+      : [];
   });
 }

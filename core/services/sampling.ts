@@ -135,11 +135,12 @@ function groupsCheckedBy(
     .filter(({ group }) => group.checkedBy === checkedBy)
     .map(({ group, allocations }) => {
       const ref = refOf(group);
+      const { readinessChecks } = group;
       const replicas = allocations
         .filter((each) => isLive(each) && !each.isPending)
         .map((allocation, position): Sampled => {
           const { id, nodeId } = allocation;
-          return { ...ref, id, nodeId, checkedBy, allocation, position };
+          return { ...ref, id, nodeId, checkedBy, readinessChecks, allocation, position };
         });
       return { key: rowKey(ref), replicas, stored: rows.get(rowKey(ref)) };
     });

@@ -27,8 +27,9 @@ const HANDS_OFF = real(
   "existing-cluster",
   "operators-drain",
   "frozen-host",
+  "job-settings",
 );
-const CONTRACTS = real("nomad-contract", "consul-contract", "leaderless-contract");
+const CONTRACTS = real("nomad-contract", "consul-contract", "leaderless-contract", "job-plan");
 const SERVERS = real("servers", "long-outage", "found-servers");
 const BACKUP = real("backup");
 const BOOTED = real("cluster", "platform");

@@ -3,27 +3,29 @@ import type { ServiceChecks } from "../../cluster/ports/cluster.ts";
 import type { ApiHttp } from "../http/api.ts";
 import { isFiltered } from "./catalog.ts";
 
-const Checks = z.array(z.object({ Node: z.string(), ServiceID: z.string(), Status: z.string() }));
+const Checks = z.array(
+  z.object({ Node: z.string(), Name: z.string(), ServiceID: z.string(), Status: z.string() }),
+);
 
 /**
- * Whether the Consul checks of Nomad's services pass, by allocation id (Nomad puts that id into its service ids). If a
- * node-level check fails, all services on the node count as failing.
+ * The failing Consul checks of Nomad's services, by allocation id (Nomad puts that id into its service ids). A node-level
+ * check counts for all services on the node.
  */
 export async function listServiceChecks(http: ApiHttp): Promise<ServiceChecks> {
   const found = await http.read({ method: "GET", path: "/v1/health/state/any" }, Checks);
   const all = found?.value ?? [];
-  const failing = all.filter(({ Status }) => Status !== "passing" && Status !== "warning");
-  const failingNodes = new Set(failing.flatMap(({ Node, ServiceID }) => (ServiceID ? [] : Node)));
-  const passes = new Map<string, boolean>();
-  // The failing checks come second, so that one failing check overrides an allocation's passing checks.
-  for (const [checks, isPassing] of [
-    [all, true],
-    [failing, false],
-  ] as const) {
-    for (const { Node, ServiceID } of checks) {
-      const id = /^_nomad-task-([0-9a-f-]{36})/.exec(ServiceID)?.[1];
-      if (id) passes.set(id, isPassing && !failingNodes.has(Node));
-    }
+  const fails = ({ Status }: (typeof all)[number]): boolean =>
+    Status !== "passing" && Status !== "warning";
+  const ofNodes = Map.groupBy(
+    all.filter((check) => !check.ServiceID && fails(check)),
+    ({ Node }) => Node,
+  );
+  const failing = new Map<string, string[]>();
+  for (const check of all) {
+    const id = /^_nomad-task-([0-9a-f-]{36})/.exec(check.ServiceID)?.[1];
+    if (!id) continue;
+    const names = failing.get(id) ?? ofNodes.get(check.Node)?.map(({ Name }) => Name) ?? [];
+    failing.set(id, fails(check) ? [...names, check.Name] : names);
   }
-  return { passes, isFiltered: isFiltered(found?.answer) };
+  return { failing, isFiltered: isFiltered(found?.answer) };
 }

@@ -118,7 +118,8 @@ export function createWorkloads(http: ApiHttp, now?: () => number): Workloads {
       const path = `/v1/client/allocation/${id}/checks`;
       const call = { path, query: { namespace }, singleTryTimeoutSeconds: CLIENT_TIMEOUT_SECONDS };
       const checks = (await http.read({ method: "GET", ...call }, Checks))?.value ?? [];
-      return checks.length > 0 ? checks.every(([, { Status }]) => Status === "success") : undefined;
+      const health = checks.flatMap(([, check]) => (check.Mode === "readiness" ? [] : check));
+      return health.length > 0 ? health.every(({ Status }) => Status === "success") : undefined;
     },
     blockedGroups: async (job) => new Map(await read(job, "/evaluations", Blocked)),
     async waitForChange(id, index, seconds) {
@@ -220,7 +221,8 @@ function replicasOf(all: readonly Stub[]): Replica[] {
 
 const Deployment = z.object({ JobVersion: z.number(), Status: z.string() }).nullable();
 
-const Checks = entriesOf(z.object({ Status: z.string() }));
+/** A check with `on_update = "ignore"` has the mode `readiness`. It may fail by design, as on a standby. */
+const Checks = entriesOf(z.object({ Status: z.string(), Mode: z.string().optional() }));
 
 // Until a blocked evaluation is retried, its placement failures are only on the evaluation that created it.
 const Blocked = listOf(

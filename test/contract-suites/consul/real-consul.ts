@@ -99,7 +99,7 @@ function rules(level: "read" | "write"): string {
   `;
 }
 
-interface RealConsul {
+export interface RealConsul {
   readonly address: string;
   readonly managementToken: string;
   /** Where client agents join. */

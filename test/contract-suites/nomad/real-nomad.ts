@@ -85,13 +85,13 @@ export async function startRealNomad(options: {
       [];
     const nodeIds: string[] = [];
     const start = async (index: number, identity: Identity, imdsAddress: string) => {
-      const { name = `client-${index}`, client } = identity;
+      const { name = `client-${index}`, client, consul } = identity;
       const agent = await startClientAgent(
         options.bin,
         directory,
         name,
         server,
-        { imdsAddress, vaultAddress: vault.address },
+        { imdsAddress, vaultAddress: vault.address, consul },
         {
           state_dir: join(states, `${index}`),
           ...client,
@@ -275,7 +275,11 @@ async function startClientAgent(
   directory: string,
   name: string,
   server: Agent,
-  { imdsAddress, vaultAddress }: Record<"imdsAddress" | "vaultAddress", string>,
+  {
+    imdsAddress,
+    vaultAddress,
+    consul,
+  }: Record<"imdsAddress" | "vaultAddress", string> & Pick<Identity, "consul">,
   more: Identity["client"] = {},
 ): Promise<Agent> {
   const firstPort = 20_000 + 100 * (portRange++ % PORT_RANGES);
@@ -291,7 +295,7 @@ async function startClientAgent(
       chroot_env: await smallestChroot(),
       options: {
         "driver.allowlist": "raw_exec,exec",
-        "fingerprint.denylist": "env_gce,env_azure,env_digitalocean,consul",
+        "fingerprint.denylist": `env_gce,env_azure,env_digitalocean${consul ? "" : ",consul"}`,
       },
       ...more,
       meta: { ...ANY_DISK.meta, ...more.meta },
@@ -299,6 +303,7 @@ async function startClientAgent(
     // Without this, an agent ignores `drain_on_shutdown`.
     leave_on_interrupt: "drain_on_shutdown" in more,
     vault: { enabled: true, address: vaultAddress },
+    ...(consul && { consul: { ...consul, auto_advertise: false, client_auto_join: false } }),
     plugin: [{ raw_exec: [{ config: [{ enabled: true }] }] }],
   };
   return startAgent(bin, directory, name, config, {
@@ -430,6 +435,8 @@ interface Identity {
   readonly zone?: string;
   /** Of its node. @default `client-` and its index */
   readonly name?: string;
+  /** Its Consul agent. @default it has none */
+  readonly consul?: { readonly address: string; readonly token: string } | undefined;
   /** More for the `client` block of its agent. */
   readonly client?: { readonly meta?: object; readonly [setting: string]: unknown };
 }

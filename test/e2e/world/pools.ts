@@ -25,6 +25,7 @@ import {
   type LocalStack,
   startLocalStack,
 } from "../../../local/stack/stack.ts";
+import { makeDroverToken, type RealConsul } from "../../contract-suites/consul/real-consul.ts";
 import { operator } from "../../contract-suites/nomad/clusters.ts";
 import { type RealNomad, startRealNomad } from "../../contract-suites/nomad/real-nomad.ts";
 import { until } from "../../helpers/wait.ts";
@@ -53,10 +54,13 @@ export class Pools {
   /** With more for the `client` block of each instance. */
   readonly #inUse = new Map<string, (instanceId: string) => object>();
   readonly #volume: string;
+  readonly #consul: RealConsul | undefined;
 
+  /** @param consul gets an agent for each client. */
   static async start(
     pools: Readonly<Record<string, PoolInput>>,
     metrics?: Metrics,
+    consul?: RealConsul,
   ): Promise<Pools> {
     const groups = Object.entries(pools).map(([name, { nodes, ...policies }], pool) => ({
       name,
@@ -72,20 +76,30 @@ export class Pools {
       const stack = await startLocalStack({
         config,
         metrics,
-        real: { nomad: { address: nomad.address, token, tls: undefined, region: undefined } },
+        real: {
+          nomad: { address: nomad.address, token, tls: undefined, region: undefined },
+          ...(consul && {
+            consul: {
+              address: consul.address,
+              token: await makeDroverToken(consul),
+              tls: undefined,
+            },
+          }),
+        },
         // A sweep would repair the pools whose clients have not been started yet.
         sweepSeconds: 86_400,
         timings: { autoScaling: { proceedSeconds: 0 }, ec2: { shuttingDownSeconds: 1 } },
       });
       stack.cluster.aws.ec2.snapshots.takesSeconds = 1;
-      return new Pools(nomad, stack, await mkdtemp(join(tmpdir(), "drover-volume-")));
+      return new Pools(nomad, stack, await mkdtemp(join(tmpdir(), "drover-volume-")), consul);
     } catch (error) {
       await nomad.stop();
       throw error;
     }
   }
 
-  private constructor(nomad: RealNomad, stack: LocalStack, volume: string) {
+  private constructor(nomad: RealNomad, stack: LocalStack, volume: string, consul?: RealConsul) {
+    this.#consul = consul;
     this.nomad = nomad;
     this.stack = stack;
     this.#volume = volume;
@@ -139,11 +153,19 @@ export class Pools {
     const own = this.#inUse.get(pool)?.(instanceId);
     const client = { node_pool: pool, memory_total_mb: 4_096, ...more, ...own };
     const zone = this.stack.cluster.aws.autoScaling.findMember(instanceId)?.zone;
-    const boot = this.#lastBoot.then(() =>
-      this.nomad.addClient({ instanceId, zone, name: instanceId, client }),
-    );
+    const boot = this.#lastBoot.then(async () => {
+      const consul = await this.#startConsulAgent(instanceId);
+      return this.nomad.addClient({ instanceId, zone, name: instanceId, client, consul });
+    });
     this.#lastBoot = boot.catch(() => undefined);
     this.#nodeIds.set(instanceId, await boot);
+  }
+
+  async #startConsulAgent(name: string) {
+    if (!this.#consul) return undefined;
+    const token = this.#consul.managementToken;
+    await this.#consul.startAgent({ name, token });
+    return { address: await this.#consul.agentAddress(name), token };
   }
 
   async powerOff(instanceId: string): Promise<void> {
