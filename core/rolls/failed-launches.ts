@@ -18,7 +18,7 @@ export function concludeFailedLaunches(roll: Roll, result: Finish<RunOutcome>): 
       ? total !== undefined
       : result.outcome === "incomplete" && roll.nodes.some(isReplaced);
   if (hasRolled) roll.actions.push({ kind: "clear-launches" });
-  if (patch || !known || result.outcome === "done") return result;
+  if (patch || !known || result.outcome === "done" || stopped?.isExplainedByJob) return result;
   // An operator has to be able to stop a run during an outage.
   const remedy = stopped?.isRequested ? orError(() => reportFailure(roll)) : reportFailure(roll);
   return typeof remedy === "string" ? { ...result, why: `${result.why}; ${remedy}` } : result;

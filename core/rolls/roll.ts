@@ -131,8 +131,12 @@ export class Roll {
   }
 
   /** Marks the run as stopped. The next pass, with that stored, withdraws the requests of the nodes that are still waiting. */
-  stop(why: string, failedInstance?: InstanceId, awaitedSince?: Date): RunResult {
-    this.update({ stopped: { why, at: this.now, failedInstance, awaitedSince } });
+  stop(
+    why: string,
+    failedInstance?: InstanceId,
+    more: Pick<NonNullable<RunRecord["stopped"]>, "awaitedSince" | "isExplainedByJob"> = {},
+  ): RunResult {
+    this.update({ stopped: { why, at: this.now, failedInstance, ...more } });
     return again(1, `the run is stopping: ${why}`);
   }
 }

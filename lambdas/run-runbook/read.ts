@@ -11,7 +11,7 @@ import { probeRunOf } from "../../core/rolls/probe.ts";
 import { Roll, Unread } from "../../core/rolls/roll.ts";
 import type { Need, NodeParts, Parts, RollView, RunRecord } from "../../core/rolls/view.ts";
 import type { RunPass } from "./run.ts";
-import { haveServicesLeft, readAwaitedJobs, readNewTasks } from "./tasks.ts";
+import { haveServicesLeft, readAwaitedJobs, readJobsBoundElsewhere, readNewTasks } from "./tasks.ts";
 import { checkVersionSkew } from "./versions.ts";
 
 /**
@@ -150,6 +150,8 @@ const NODE_PARTS: {
     return nodes.map((id) => byNode.get(id ?? "") ?? []);
   },
   awaitedJobs: (ids, roll, pass) => Promise.all(ids.map((id) => readAwaitedJobs(id, roll, pass))),
+  jobsBoundElsewhere: (ids, _roll, pass) =>
+    Promise.all(ids.map((id) => readJobsBoundElsewhere(id, pass))),
   differsOnlyInImage: (ids, { groupName }, { ports }) =>
     Promise.all(ids.map((id) => ports.images.differsOnlyInImage(groupName, id))),
   abandoned: (ids, _roll, { ports }) => Promise.all(ids.map(ports.runs.whyAbandoned)),

@@ -58,7 +58,7 @@ export interface Images {
 
 /** Errors are as those of `Nomad`. */
 export interface RollNomad
-  extends Pick<Nomad, "findNodes" | "allocations">,
+  extends Pick<Nomad, "findNodes" | "allocations" | "job" | "hosts">,
     Pick<ClusterReader, "blocked">,
     CordonNomad,
     NodeProbes,
