@@ -60,7 +60,11 @@ export async function trackIneligible(
     const entry = isSame
       ? former
       : { instanceId, nomadNodeId: id, holder, since: node.eligibilitySince };
-    known.set(id, { ...entry, modifyIndex });
+    known.set(id, {
+      ...entry,
+      ...(node.hasRejectedPlans && { hasRejectedPlans: true }),
+      modifyIndex,
+    });
   };
   const due = rotatingSlice(tracked.filter(hasChanged), MAX_READ, survey.at);
   if (due.length > 0) await tryCall("a Nomad node", () => Promise.all(due.map(read)));
@@ -98,16 +102,16 @@ export async function reportIneligible(
       records.records(due.map(({ instanceId }) => instanceId)),
       records.cordonedByRolls(),
     ]);
-    const isDrovers = ({ holder, instanceId, nomadNodeId }: Entry): boolean =>
+    const isDrovers = ({ holder, hasRejectedPlans, instanceId, nomadNodeId }: Entry): boolean =>
       holder === "cordon" &&
+      !hasRejectedPlans &&
       (ofRolls.includes(nomadNodeId) || explainsCordon(recordOf.get(instanceId)));
     for (const entry of due.filter((each) => !isDrovers(each)).slice(0, MAX_READ)) {
       await outcomes.report({
         finding: "node-ineligible",
         group: inService(survey, entry.instanceId)?.group,
         subject: entry.instanceId,
-        why: describe(entry),
-        command: `nomad node drain -disable ${entry.nomadNodeId}`,
+        ...describe(entry),
         at,
       });
       reported.add(entry);
@@ -128,12 +132,26 @@ function explainsCordon(record: NodeRecord | "unreadable" | undefined): boolean 
   );
 }
 
-function describe({ holder, since }: Entry): string {
+function describe({
+  instanceId,
+  nomadNodeId,
+  holder,
+  hasRejectedPlans,
+  since,
+}: Entry): Record<"why" | "command", string> {
   const effect =
     "It gets no allocations, and uses the disruption budget of rolls and other voluntary drains";
+  if (hasRejectedPlans)
+    return {
+      why: `Nomad cordoned the node at ${formatTime(since)}, after it had rejected many plans for the node. ${effect}. Replace the node`,
+      command: `drover run replace-nodes ${instanceId} --reason "plan rejections"`,
+    };
   const state =
     holder === "others"
       ? `drained the node at ${formatTime(since)}. ${effect}. Drover does not heal it until it is eligible, or until Nomad forgets the down node: after a day by default, or at nomad system gc`
       : `cordoned the node at ${formatTime(since)}. ${effect}`;
-  return `somebody else ${state}. If that is no longer needed, make the node eligible`;
+  return {
+    why: `somebody else ${state}. If that is no longer needed, make the node eligible`,
+    command: `nomad node drain -disable ${nomadNodeId}`,
+  };
 }

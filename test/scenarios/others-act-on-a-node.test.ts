@@ -93,6 +93,21 @@ it("after an hour, one mail names a drain or a cordon that is not Drover's, with
   expect(world.alarms()).toEqual([]);
 });
 
+it("a cordon by Nomad's plan rejection tracker is named, and the advised replacement works", async () => {
+  const world = await attach(3);
+  const [id] = world.instances;
+  const message =
+    "Node marked as ineligible for scheduling due to multiple plan rejections, refer to https://developer.hashicorp.com/nomad/s/port-plan-failure for more information";
+  world.nomad.state.updateNode(world.node(id), { eligible: false }, message);
+  await world.clock.advance(HOUR + 300);
+
+  expect(world.mailsAbout(id)).toEqual([expect.stringContaining(`drover run replace-nodes ${id}`)]);
+  expect(world.mailsAbout(id)[0]).toContain("Nomad cordoned the node");
+  expect(world.mailsAbout(id)[0]).not.toContain("make the node eligible");
+  const run = await world.run("Replace Nodes", { nodes: [id] }, 900);
+  expect([run.finished.outcome, world.state(id)]).toEqual(["done", "terminated"]);
+});
+
 describe("a node is healed that was eligible until", () => {
   it("its own shutdown, although an operator had drained it earlier", async () => {
     const world = await attach(3);

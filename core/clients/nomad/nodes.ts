@@ -198,8 +198,10 @@ const DrainStatus = z.enum(["draining", "complete", "canceled"]);
 /** The messages of Nomad's node events (`nomad/node_endpoint.go`). Nomad keeps the last ten events, oldest first. */
 const REGISTERED = "Node registered";
 const DRAIN_BEGUN = /^Node drain strategy (set|updated)$/;
-const ELIGIBILITY_CHANGED = /^Node marked as (in)?eligible for scheduling$/;
-const MADE_INELIGIBLE = "Node marked as ineligible for scheduling";
+const ELIGIBILITY_CHANGED = /^Node marked as (in)?eligible for scheduling/;
+const MADE_INELIGIBLE = /^Node marked as ineligible for scheduling/;
+/** The reason that the plan rejection tracker appends to its cordon's message (`nomad/state/state_store.go`). */
+const PLANS_REJECTED = "due to multiple plan rejections";
 
 const Events = z.array(z.object({ Message: z.string(), Timestamp: Time })).nullish();
 
@@ -293,13 +295,17 @@ const SHUTDOWN_DRAIN_MESSAGE = "shutting down";
 
 function hasDrainedItself({ LastDrain, Events: events }: z.infer<typeof Node>): boolean {
   const latest = events?.findLast(({ Message }) => ELIGIBILITY_CHANGED.test(Message));
-  return LastDrain?.Meta?.message === SHUTDOWN_DRAIN_MESSAGE && latest?.Message !== MADE_INELIGIBLE;
+  const isCordoned = MADE_INELIGIBLE.test(latest?.Message ?? "");
+  return LastDrain?.Meta?.message === SHUTDOWN_DRAIN_MESSAGE && !isCordoned;
 }
 
 function eligibilityHistoryOf({
   LastDrain,
   Events: events,
-}: z.infer<typeof Node>): Pick<NomadNode, "eligibilitySince" | "lastChange" | "isShutdownDrain"> {
+}: z.infer<typeof Node>): Pick<
+  NomadNode,
+  "eligibilitySince" | "lastChange" | "hasRejectedPlans" | "isShutdownDrain"
+> {
   const isShutdownDrain = LastDrain?.Meta?.message === SHUTDOWN_DRAIN_MESSAGE;
   const shutdownDrain =
     isShutdownDrain && events?.findLast(({ Message }) => DRAIN_BEGUN.test(Message));
@@ -309,13 +315,14 @@ function eligibilityHistoryOf({
   return {
     eligibilitySince: (latest ?? events?.[0])?.Timestamp ?? new Date(0),
     ...(latest && { lastChange: changeOf(latest.Message) }),
+    ...(latest?.Message.includes(PLANS_REJECTED) && { hasRejectedPlans: true }),
     ...(isShutdownDrain && { isShutdownDrain }),
   };
 }
 
 function changeOf(message: string): NomadNode["lastChange"] {
   if (DRAIN_BEGUN.test(message)) return "drain";
-  return message === MADE_INELIGIBLE ? "cordon" : "uncordon";
+  return MADE_INELIGIBLE.test(message) ? "cordon" : "uncordon";
 }
 
 function isDrainOrEligibilityChange({ Message }: { readonly Message: string }): boolean {

@@ -104,6 +104,8 @@ const IneligibleNodes = z.object({
         /** The raft index at which the node was read. */
         modifyIndex: z.number(),
         holder: Holder,
+        /** The cordon is that of Nomad's plan rejection tracker. */
+        hasRejectedPlans: z.boolean().optional(),
         since: Instant,
         isReported: z.boolean().optional(),
       }),
