@@ -60,13 +60,15 @@ export function hasMoved({ record }: Pass, allocation: Allocation): boolean {
   return isDrained || clientStatus === "lost";
 }
 
-/** Whether this operation has stopped a batch run, which can have ended before the drain began. A lost run does not count. */
+/**
+ * Whether this operation has stopped a batch run, which can have ended before the drain began. A run that was only lost does not
+ * count, since Nomad replaces it. From 2.0.4 on, Nomad does not if the drain's deadline had stopped the run first.
+ */
 export function isStoppedRun(pass: Pass, allocation: Allocation): boolean {
   const { jobType, clientStatus, isMigrating, desiredStatus, changedAt } = allocation;
-  if (!jobType.endsWith("batch") || clientStatus === "lost" || clientStatus === "unknown")
-    return false;
+  if (!jobType.endsWith("batch") || clientStatus === "unknown") return false;
   const isStopped = isMigrating && desiredStatus !== "run" && changedAt >= pass.record.createdAt;
-  return isStopped || hasMoved(pass, allocation);
+  return isStopped || (clientStatus !== "lost" && hasMoved(pass, allocation));
 }
 
 /**

@@ -372,6 +372,10 @@ async function checkSmokeRun(
 ): Promise<StepResult> {
   const all = await pass.ports.nomad.allocations(node.id);
   const runs = all.filter(({ jobId, namespace }) => jobId === run && namespace === job.namespace);
+  if (runs.some(({ hasTimedOut }) => hasTimedOut)) {
+    giveUp(pass, `smoke job ${job.id} exceeded its max_run_duration on the node`);
+    return next;
+  }
   if (runs.some(({ clientStatus }) => clientStatus === "complete")) {
     pass.saw(`smoke job ${job.id} succeeded on the node`);
     notePassed(pass, "smokePassedAt");

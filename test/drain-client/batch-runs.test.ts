@@ -168,6 +168,45 @@ it("replaces the run of another client on the same instance", async () => {
   expect([id, spare.id].map((node) => nomad.runningOn(node).length)).toEqual([0, 1]);
 });
 
+describe.each([
+  ["later", LATER],
+  ["at once", AT_ONCE],
+])("on Nomad 2.0.4, the host dies just before a drain that is due %s ends", (_, drain) => {
+  /** @returns the job's hosts and the outcome's reason, once Nomad has given the run up as lost. */
+  async function loseRun(options: ScenarioOptions = {}, batchRules = "2.0.4") {
+    const { scenario, nomad, run } = await withBuild({ drain, ...options });
+    nomad.state.batchRules = batchRules;
+    if (drain === LATER) {
+      await scenario.scaleInAndBegin();
+      await scenario.clock.advance(
+        secondsBetween(scenario.clock.now(), scenario.drainEnds()[0]) - 11,
+      );
+    } else scenario.scaleIn();
+    nomad.stopAgent(run.nodeId);
+    nomad.powerOff(run.nodeId);
+    await scenario.finished();
+    await scenario.clock.advance(60);
+    expect(run).toMatchObject({ clientStatus: "lost", migrate: true });
+    const reruns = nomad.serving("build").length;
+    const { why } = (await scenario.record()).finished;
+    return { reruns, isTold: why.includes("a batch job was told to stop") };
+  }
+
+  it("and the run is repeated, since Drover has stopped it first", async () => {
+    expect(await loseRun()).toEqual({ reruns: 1, isTold: false });
+  });
+
+  it("and the owner is told of a run that Drover could not stop", async () => {
+    const denied = failing("nomad.stopAllocation", "denied");
+    expect(await loseRun(denied)).toEqual({ reruns: 0, isTold: true });
+  });
+
+  it("unlike on 1.11, which repeats that run", async () => {
+    const denied = failing("nomad.stopAllocation", "denied");
+    expect(await loseRun(denied, "1.11")).toEqual({ reruns: 1, isTold: false });
+  });
+});
+
 describe("without free capacity", () => {
   it.each([
     ["1.11", "drained", 1],

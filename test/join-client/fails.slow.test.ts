@@ -235,6 +235,18 @@ it("gives an instance up as soon as the smoke job fails on it", async () => {
   expect(scenario.metric(METRICS.joinAbandoned)).toBeGreaterThan(0);
 });
 
+it.each([
+  ["hangs", null, "abandoned", "exceeded its max_run_duration"],
+  ["ends too late", 90, "abandoned", "exceeded its max_run_duration"],
+  ["ends in time", 10, "joined", ""],
+])("a smoke job with a max_run_duration %s", async (_, runsSeconds, outcome, why) => {
+  const scenario = smokeTested();
+  scenario.cluster.nomad.registerJob({ ...job, runsSeconds, maxRunSeconds: 60 });
+  const id = scenario.launchOne();
+  expect(await scenario.finished(id, 3_600)).toBe(outcome);
+  expect((await scenario.record(id)).finished.why ?? "").toContain(why);
+});
+
 it("says which smoke job is missing", async () => {
   const scenario = smokeTested();
   const id = scenario.launchOne();

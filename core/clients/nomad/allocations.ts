@@ -49,6 +49,7 @@ export const Listed = z.object({
   JobID: z.string(),
   TaskGroup: z.string(),
   ClientStatus,
+  ClientDescription: z.string().optional(),
   DesiredStatus,
   DesiredTransition: z.object({ Migrate: z.boolean().nullish() }).nullish(),
   DeploymentStatus: z
@@ -63,6 +64,11 @@ export const Listed = z.object({
 /** Nomad's verdict in any of its responses about an allocation. */
 export function verdictOf(body: Pick<z.infer<typeof Listed>, "DeploymentStatus">): Judged {
   return { deploymentHealth: body.DeploymentStatus?.Healthy ?? undefined };
+}
+
+/** From 2.0.3 on, only its description tells a run that exceeded its `max_run_duration` from a run that succeeded. */
+export function hasTimedOut({ ClientDescription }: z.infer<typeof Listed>): boolean {
+  return ClientDescription === "allocation exceeded max_run_duration";
 }
 
 export const JobType = z.enum(["service", "batch", "system", "sysbatch"]);
@@ -132,6 +138,7 @@ function allocationOf(
     clientStatus: body.ClientStatus,
     desiredStatus: body.DesiredStatus,
     isMigrating: body.DesiredTransition?.Migrate ?? false,
+    ...(hasTimedOut(body) && { hasTimedOut: true }),
     isCanary: body.DeploymentStatus?.Canary ?? false,
     ...verdictOf(body),
     nextId: body.NextAllocation || undefined,

@@ -12,7 +12,7 @@ import {
 import { secondsBetween } from "../../contracts/util/time.ts";
 import { PortError } from "../../engine/ports/index.ts";
 import type { ApiHttp } from "../http/api.ts";
-import { jobPath } from "./allocations.ts";
+import { hasTimedOut, jobPath } from "./allocations.ts";
 import { readNode } from "./nodes.ts";
 import { type JobTemplate, purgeJob, readTemplate, submitPinned } from "./pinned-jobs.ts";
 import { outcomeOf } from "./task-outcomes.ts";
@@ -140,6 +140,7 @@ const MAX_RUNNING_SECONDS = 300;
 
 function resultOf(body: WithTasks, run: ProbeRun, now: Date): ProbeResult {
   const { state, failure, pending, createdAt } = outcomeOf(body);
+  if (hasTimedOut(body)) return cannotRun("the probe job exceeded its max_run_duration");
   if (state === "finished") return { kind: "passed" };
   if (failure && body.ClientStatus === "failed") return resultOfFailure(failure, run);
   if (state === "ended")
