@@ -25,6 +25,7 @@ import {
   type LocalStack,
   startLocalStack,
 } from "../../../local/stack/stack.ts";
+import { consulOperator } from "../../contract-suites/consul/cluster.ts";
 import { makeDroverToken, type RealConsul } from "../../contract-suites/consul/real-consul.ts";
 import { operator } from "../../contract-suites/nomad/clusters.ts";
 import { type RealNomad, startRealNomad } from "../../contract-suites/nomad/real-nomad.ts";
@@ -161,11 +162,19 @@ export class Pools {
     this.#nodeIds.set(instanceId, await boot);
   }
 
+  /** The stack keeps registering a stand-in for each agent, which holds the node's name until the real agent has it. */
   async #startConsulAgent(name: string) {
-    if (!this.#consul) return undefined;
-    const token = this.#consul.managementToken;
-    await this.#consul.startAgent({ name, token });
-    return { address: await this.#consul.agentAddress(name), token };
+    const consul = this.#consul;
+    if (!consul) return undefined;
+    const token = consul.managementToken;
+    const isRegistered = async () => {
+      const entry = await consulOperator(consul, "GET", `/v1/catalog/node/${name}`);
+      if (entry?.Node.Address === "127.0.0.1") return true;
+      if (entry) await consulOperator(consul, "PUT", "/v1/catalog/deregister", { Node: name });
+      return false;
+    };
+    await Promise.all([until(isRegistered), consul.startAgent({ name, token })]);
+    return { address: await consul.agentAddress(name), token };
   }
 
   async powerOff(instanceId: string): Promise<void> {
