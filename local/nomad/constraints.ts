@@ -11,7 +11,11 @@ export function impliedConstraints(job: ModelJob): Constraint[] {
   const implied: Constraint[] = [];
   const add = (name: string, operator: Constraint["operator"], value: string): void =>
     void implied.push({ attribute: `attr.${name}`, operator, value });
-  if (needs.includes("vault")) add("vault.version", "semver", ">= 0.6.1");
+  if (needs.includes("vault")) {
+    add("vault.version", "semver", ">= 0.6.1");
+    // For the task's workload identity.
+    add("nomad.version", "semver", ">= 1.7.0-a");
+  }
   if (signals.length > 0) add("os.signals", "set_contains", signals.toSorted().join());
   if (check === true) {
     add("nomad.service_discovery", "=", "true");

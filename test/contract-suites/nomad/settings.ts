@@ -23,7 +23,11 @@ const IMPLIED: [string, Partial<TestJob>, string[]][] = [
     { task: { KillSignal: "SIGTERM", Templates: [RELOADS] } },
     ["os.signals set_contains SIGHUP,SIGTERM"],
   ],
-  ["a vault block", { task: { Vault: { Role: "any" } } }, ["vault.version semver >= 0.6.1"]],
+  [
+    "a vault block",
+    { task: { Vault: { Role: "any" } } },
+    ["vault.version semver >= 0.6.1", "nomad.version semver >= 1.7.0-a"],
+  ],
   ["a Consul service", { group: service("consul") }, ["consul.version semver >= 1.8.0"]],
   [
     "a Nomad service with a check",
