@@ -4,7 +4,12 @@ import type { ApiHttp } from "../http/api.ts";
 import { isFiltered } from "./catalog.ts";
 
 const Checks = z.array(
-  z.object({ Node: z.string(), Name: z.string(), ServiceID: z.string(), Status: z.string() }),
+  z.object({
+    Node: z.string(),
+    Name: z.string().default(""),
+    ServiceID: z.string(),
+    Status: z.string(),
+  }),
 );
 
 /**
