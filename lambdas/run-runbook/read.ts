@@ -11,7 +11,12 @@ import { probeRunOf } from "../../core/rolls/probe.ts";
 import { Roll, Unread } from "../../core/rolls/roll.ts";
 import type { Need, NodeParts, Parts, RollView, RunRecord } from "../../core/rolls/view.ts";
 import type { RunPass } from "./run.ts";
-import { haveServicesLeft, readAwaitedJobs, readJobsBoundElsewhere, readNewTasks } from "./tasks.ts";
+import {
+  haveServicesLeft,
+  readAwaitedJobs,
+  readJobsBoundElsewhere,
+  readNewTasks,
+} from "./tasks.ts";
 import { checkVersionSkew } from "./versions.ts";
 
 /**
