@@ -121,11 +121,11 @@ const STEADY_SECONDS = 120;
 
 /**
  * @returns a check for each step: whether a service is owed a run although a new node exists. A group at its maximum gets its first new
- * node only for an old one. All services of these stories can move.
+ * node only for an old one. A service that fails on an old node too has not failed on the image. All services of these stories can move.
  */
 function watchEvidence({ nomad, clock }, old: readonly string[]): () => boolean {
   const isNew = ({ nodeName }) => !old.includes(nodeName);
-  const [failed, proven] = [new Set<string>(), new Set<string>()];
+  const [failed, failedOnOld, proven] = [new Set(), new Set(), new Set()];
   return () => {
     const all = [...nomad.state.allocations.values()].filter(({ job }) => job.type === "service");
     const running = all.filter(({ clientStatus }) => clientStatus === "running");
@@ -133,9 +133,10 @@ function watchEvidence({ nomad, clock }, old: readonly string[]): () => boolean 
       (each) => isNew(each) && secondsBetween(each.startedAt, clock.now()) >= STEADY_SECONDS,
     );
     for (const each of all)
-      if (isNew(each) && each.clientStatus === "failed") failed.add(each.job.id);
+      if (each.clientStatus === "failed") (isNew(each) ? failed : failedOnOld).add(each.job.id);
     for (const { job } of steady) proven.add(job.id);
-    const isOwed = ({ job }) => proven.size === 0 || (failed.has(job.id) && !proven.has(job.id));
+    const isOwed = ({ job }) =>
+      proven.size === 0 || (failed.has(job.id) && !failedOnOld.has(job.id) && !proven.has(job.id));
     const hasNewNode = [...nomad.state.nodes.values()].some(({ name }) => !old.includes(name));
     return hasNewNode && running.some((each) => !isNew(each) && isOwed(each));
   };
