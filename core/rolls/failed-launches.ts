@@ -11,12 +11,9 @@ import { orError, type Roll, type RunOutcome, type RunResult, unlessDenied } fro
  * for the sweep, which reports it until the group launches something else, or a roll has finished. If Drover may take the image back, it does.
  */
 export function concludeFailedLaunches(roll: Roll, result: Finish<RunOutcome>): Finish<RunOutcome> {
-  const { runbook, patch, known, stopped, total } = roll.record;
+  const { runbook, patch, known, stopped } = roll.record;
   if (runbook !== "Roll Group" || roll.asked.dryRun) return result;
-  const hasRolled =
-    result.outcome === "done"
-      ? total !== undefined
-      : result.outcome === "incomplete" && roll.nodes.some(isReplaced);
+  const hasRolled = result.outcome !== "stopped" && roll.nodes.some(isReplaced);
   if (hasRolled) roll.actions.push({ kind: "clear-launches" });
   if (patch || !known || result.outcome === "done" || stopped?.isExplainedByJob) return result;
   // An operator has to be able to stop a run during an outage.

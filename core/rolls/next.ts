@@ -41,7 +41,7 @@ import {
   Unread,
 } from "./roll.ts";
 import { trackSurge } from "./surge.ts";
-import { awaitTrial, describeMissingFallback, trackTrial } from "./trial.ts";
+import { awaitTrial, describeMissingFallback, describeWeakTrial, trackTrial } from "./trial.ts";
 import type { Need, RollView, RunRecord } from "./view.ts";
 import {
   beginWave,
@@ -185,7 +185,7 @@ function concludeDryRun(roll: Roll): RunResult {
   return { ...result, why: result.why + describeMissingFallback(roll) };
 }
 
-/** Records which outdated instances a roll has left. */
+/** Records which outdated instances a roll has left, and adds to its outcome what its trial has not proved. */
 function recordRemainingOutdated(roll: Roll, result: Finish<RunOutcome>): Finish<RunOutcome> {
   const { runbook, patch, total } = roll.record;
   const isStopped = result.outcome === "stopped";
@@ -194,8 +194,8 @@ function recordRemainingOutdated(roll: Roll, result: Finish<RunOutcome>): Finish
   if (runbook !== "Roll Group" || (patch && !patch.limit) || !hasRolled) return result;
   const stayed = remainingOutdated(roll);
   roll.update({ stayed });
-  if (!isStopped || !stayed?.length) return result;
-  return { ...result, why: `${result.why}; still outdated: ${named(stayed)}` };
+  const left = isStopped && stayed?.length ? `; still outdated: ${named(stayed)}` : "";
+  return { ...result, why: `${result.why}${describeWeakTrial(roll)}${left}` };
 }
 
 /** A run does not finish before its cordon is lifted, and the group has its former size and a working image. */

@@ -26,7 +26,7 @@ export function releaseFallbacks(roll: Roll, why: string): RunResult | undefined
   const { now } = roll;
   const fallbacks = fallbacksOf(roll);
   if (fallbacks.length === 0) return undefined;
-  const state = `returns to service during the trial, since ${why}`;
+  const state = `returns to service, since ${why}`;
   const nodes = roll.nodes.map((node): RunNode => {
     if (!fallbacks.includes(node)) return node;
     roll.notes.push(`${node.nodeId} ${state}`);
@@ -35,5 +35,6 @@ export function releaseFallbacks(roll: Roll, why: string): RunResult | undefined
     return { ...node, state, attempt, phase: "waiting", isFallback: undefined };
   });
   roll.update({ nodes });
+  if (roll.surge.trial?.queue) roll.updateSurge({ trial: { ...roll.surge.trial, queue: [] } });
   return again(1, PERSIST_BEFORE_ACTING);
 }

@@ -21,8 +21,12 @@ export const awaitTrial: DrainStep = {
     const stage = isIn(pass, "evacuated") && (await pass.readTrialStage());
     if (!stage || !(isFallback(pass.record) || (await mayBeFallback(pass)))) return next;
     if (stage === "abandoned")
-      return cancel(pass, "released", "the roll's trial has not passed, so the instance stays");
-    const why = "the node is drained, and stays as a fallback until the roll's trial has passed";
+      return cancel(
+        pass,
+        "released",
+        "the roll no longer replaces the node, so the instance stays",
+      );
+    const why = "the node is drained, and stays as a fallback for the roll's trial";
     return (await restoreCounts(pass)) ?? waitFor(CODES.fallback, POLL_SECONDS, why);
   },
 };

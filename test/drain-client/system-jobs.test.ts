@@ -17,6 +17,7 @@ function passOf({
     ...{ plan: { class: kind, action }, record: { intents: [{ reason }] } },
     ports: { autoScaling: { group }, metrics: { count() {} } },
     saw() {},
+    readTrialStage: async () => undefined,
     ...more,
   };
 }

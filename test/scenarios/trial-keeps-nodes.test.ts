@@ -2,7 +2,7 @@
 import { expect, it } from "vitest";
 import { gateRow, outsideGate } from "../helpers/gate.ts";
 import { attachLoadBalancer, INGRESS } from "../helpers/load-balancer.ts";
-import { startOn } from "../helpers/placement.ts";
+import { placeOn, startOn } from "../helpers/placement.ts";
 import { CLIENTS, teamCluster } from "../helpers/team-cluster.ts";
 
 const SIZE = 5;
@@ -92,6 +92,41 @@ outsideGate(() => {
     expect([answering(), nomad.serving(job.id).length]).toEqual([SIZE, job.count ?? SIZE]);
     await clock.until(() => finished(run) !== undefined, 3_600);
     expect(finished(run)).toMatchObject({ outcome: "done" });
+  });
+
+  it("fallbacks that return after the trial are drained once more, and the roll finishes", async () => {
+    const { nomad, clock, start, finished, fallbacks } = await outdatedGroup({ busy: 1 });
+    const run = start("Roll Group", { group: CLIENTS, settle: "3m", cordon: "none" });
+    await clock.until(() => fallbacks().length === SIZE - 1, 1_800);
+    await clock.until(() => fallbacks().length < SIZE - 1, 1_800);
+    nomad.registerJob({ id: "oversized", memoryMb: 900_000 });
+    await clock.until(() => finished(run) !== undefined, 1_800);
+    expect(finished(run)).toMatchObject({ outcome: "done" });
+  });
+
+  it("a blocked last node does not keep the fallbacks cordoned", async () => {
+    const { nomad, clock, start, fallbacks } = await outdatedGroup({ busy: 0 });
+    nomad.registerJob({ id: "api", count: 2, reschedule: { attempts: 0 } });
+    await clock.advance(60);
+    nomad.failAllocation(nomad.serving("api")[0]);
+    start("Roll Group", { group: CLIENTS, settle: "1m", cordon: "none" });
+    await clock.until(() => fallbacks().length > 1, 1_800);
+    await clock.advance(1_200);
+    expect(fallbacks()).toEqual([]);
+  });
+
+  it("the outcome names a service that has failed on a new node, and has moved to a second group", async () => {
+    const team = await outdatedGroup({ names: SIBLING });
+    const { world, nomad, clock, group, start, finished, fallbacks } = team;
+    const run = start("Roll Group", { group: CLIENTS, settle: "5m" });
+    await clock.until(() => fallbacks().length > 0, 900);
+    const replica = () => nomad.serving("app7")[0];
+    await placeOn(world, [...group.members.keys()].at(-1), () => nomad.stopAllocation(replica()));
+    await clock.advance(60);
+    const [sibling] = world.groupOf("spot").members.keys();
+    await placeOn(world, sibling, () => nomad.failAllocation(replica()), 40);
+    await clock.until(() => finished(run) !== undefined, 3_600);
+    expect(finished(run).why).toContain("app7 failed on a new node and moved to another group");
   });
 
   it("without a terminate hook, a fallback's system jobs stop before its instance", async () => {
