@@ -44,7 +44,18 @@ it.each([
   [/own.a.yaml has the name of another/, "ruleFiles", { "a.yaml": RULES, "own/a.yaml": RULES }],
   [/a.json is not JSON/, "dashboardFiles", { "a.json": '{"title": "Shop",}' }],
   [/a.json is not a dashboard/, "dashboardFiles", { "a.json": '{"dashboard": {}}' }],
-  [/a.json is larger than 256 KB/, "dashboardFiles", { "a.json": dashboardOf(256) }],
+  [/a.yaml is larger than 256 KB/, "ruleFiles", { "a.yaml": RULES.padEnd(257 * 1_024) }],
+  [/a.json is larger than 2048 KB/, "dashboardFiles", { "a.json": dashboardOf(2_048) }],
+  [
+    /a.json brings the dashboards to more than 512 KB/,
+    "dashboardFiles",
+    { "a.json": dashboardOf(512) },
+  ],
+  [
+    /a.json is nested more than 100 levels deep/,
+    "dashboardFiles",
+    { "a.json": `{"title": "Shop", "panels": ${"[".repeat(100_000)}${"]".repeat(100_000)}}` },
+  ],
   [
     /c brings the dashboards to more/,
     "dashboardFiles",
@@ -52,6 +63,22 @@ it.each([
   ],
 ])("refuses: %s", (error, field, files) => {
   expect(() => readConfigFile(fileWith(field, files))).toThrow(error);
+});
+
+it("accepts a dashboard that is larger than Node Exporter Full, and deploys it without its indentation", () => {
+  const steps = [{ color: "green" }, { color: "red", value: 80 }];
+  const panels = Array.from({ length: 1_200 }, (_, n) => ({
+    title: `Chart  ${n}`,
+    fieldConfig: { defaults: { thresholds: { steps } } },
+    targets: [{ expr: `rate(\n  shop_${n}_total[5m])`, legendFormat: "{{job}}" }],
+  }));
+  const exported = JSON.stringify({ title: "Hosts", panels }, null, 2);
+  expect(exported.length).toBeGreaterThan(512 * 1_024);
+
+  const { metrics } = readConfigFile(
+    fileWith("dashboardFiles", { "hosts.json": exported }),
+  ).platform;
+  expect(JSON.parse(metrics.dashboards["hosts.json"])).toEqual({ title: "Hosts", panels });
 });
 
 it.each(globSync("jobs/grafana/*.json"))("refuses a copy of %s with the same uid", (path) => {

@@ -9,10 +9,10 @@ import { readNamedFile } from "./named-files.ts";
 
 // A team's own rule files and dashboards. The configuration names them as files, and carries them as texts.
 
-/** For each field with texts: the field with paths, and the check of a text. */
+/** For each field with texts: the field with paths, the limit of one file, and the function that checks a text and returns it as it is deployed. */
 const KINDS = [
-  { texts: "rules", paths: "ruleFiles", check: checkRules },
-  { texts: "dashboards", paths: "dashboardFiles", check: checkDashboard },
+  { texts: "rules", paths: "ruleFiles", fileKilobytes: 256, prepare: checkRules },
+  { texts: "dashboards", paths: "dashboardFiles", fileKilobytes: 2_048, prepare: compactDashboard },
 ] as const;
 type Kind = (typeof KINDS)[number];
 
@@ -68,12 +68,12 @@ function changeEachKind<Written extends Pick<Config, "platform">>(
 function readTexts(metrics: MetricsConfig, kind: Kind, folder: string): Record<string, string> {
   const texts = new Map<string, string>();
   let bytes = 0;
-  const add = (name: string, text: string, source: string): void => {
+  const add = (name: string, written: string, source: string): void => {
     if (texts.has(name)) throw new ConfigError(`${source} has the name of another file: rename it`);
+    const text = kind.prepare(written, source);
     bytes += Buffer.byteLength(text);
     if (bytes > MAX_KILOBYTES * 1_024)
       throw new ConfigError(`${source} brings the ${kind.texts} to more than ${MAX_KILOBYTES} KB`);
-    kind.check(text, source);
     texts.set(name, text);
   };
   for (const [name, text] of Object.entries(metrics[kind.texts] ?? {}))
@@ -81,7 +81,11 @@ function readTexts(metrics: MetricsConfig, kind: Kind, folder: string): Record<s
   for (const written of metrics[kind.paths] ?? []) {
     const [path, field] = [resolve(folder, written), `platform.metrics.${kind.paths}`];
     const name = basename(path).replace(/^\W|[^\w.-]/g, "_");
-    add(name, readNamedFile(path, field), `${field}: ${path}`);
+    add(
+      name,
+      readNamedFile(path, field, undefined, kind.fileKilobytes * 1_024),
+      `${field}: ${path}`,
+    );
   }
   return Object.fromEntries(texts);
 }
@@ -89,18 +93,23 @@ function readTexts(metrics: MetricsConfig, kind: Kind, folder: string): Record<s
 /** Only Prometheus can judge the rules themselves: see jobs/prometheus.nomad.hcl. */
 const RuleFile = z.object({ groups: z.array(z.object({ rules: z.array(z.unknown()) })) });
 
-function checkRules(text: string, source: string): void {
+function checkRules(text: string, source: string): string {
   if (!RuleFile.safeParse(parseYaml(text, source)).success)
     throw new ConfigError(
       `${source} is not a rule file: it needs a list "groups", each with a list "rules"`,
     );
+  return text;
 }
 
 const Titled = z.object({ title: z.string().min(1), uid: z.string().nullish() });
 /** Grafana's classic model, or a resource that wraps a model. */
 const Dashboard = Titled.or(z.object({ spec: Titled }).transform(({ spec }) => spec));
 
-function checkDashboard(text: string, source: string): void {
+/** Far more than a dashboard needs, and far less than the depth at which `JSON.stringify` overflows the stack. */
+const MAX_DASHBOARD_DEPTH = 100;
+
+/** Checks a dashboard, and removes its indentation, which is half of what Grafana exports. */
+function compactDashboard(text: string, source: string): string {
   let value: unknown;
   try {
     value = JSON.parse(text);
@@ -115,4 +124,12 @@ function checkDashboard(text: string, source: string): void {
     throw new ConfigError(
       `${source} needs another "uid": those that begin with drover- belong to the shipped dashboards`,
     );
+  if (isDeeperThan(MAX_DASHBOARD_DEPTH, value))
+    throw new ConfigError(`${source} is nested more than ${MAX_DASHBOARD_DEPTH} levels deep`);
+  return JSON.stringify(value);
+}
+
+function isDeeperThan(levels: number, value: unknown): boolean {
+  if (typeof value !== "object" || value === null) return false;
+  return levels === 0 || Object.values(value).some((each) => isDeeperThan(levels - 1, each));
 }

@@ -12,8 +12,12 @@ const FILE_LIMITS = { bytes: 256 * 1_024, depth: 32, values: 10_000 } as const;
  * @param path `-` is standard input.
  * @throws {ConfigError} when it can't be read, is too large, or is no text.
  */
-export function readTextFile(path: string, decode = decodeText): string {
-  const bytes = Buffer.alloc(FILE_LIMITS.bytes + 1);
+export function readTextFile(
+  path: string,
+  decode = decodeText,
+  maxBytes: number = FILE_LIMITS.bytes,
+): string {
+  const bytes = Buffer.alloc(maxBytes + 1);
   let length = 0;
   let file = 0;
   try {
@@ -30,8 +34,8 @@ export function readTextFile(path: string, decode = decodeText): string {
   } finally {
     if (file !== 0) closeSync(file);
   }
-  if (length > FILE_LIMITS.bytes) {
-    throw new ConfigError(`${nameOf(path)} is larger than ${FILE_LIMITS.bytes / 1_024} KB`);
+  if (length > maxBytes) {
+    throw new ConfigError(`${nameOf(path)} is larger than ${maxBytes / 1_024} KB`);
   }
   return decode(bytes.subarray(0, length), nameOf(path));
 }
