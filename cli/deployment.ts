@@ -11,7 +11,7 @@ import { openClient } from "../views/sources/aws.ts";
 import type { TableConnection } from "../views/sources/table.ts";
 import { regionOption } from "./aws-options.ts";
 import { findAccount, findRegion } from "./caller.ts";
-import { printError } from "./output.ts";
+import { printContext, printError } from "./output.ts";
 
 export const DEFAULT_FILE = "drover.yaml";
 
@@ -82,11 +82,12 @@ export async function findDeployment(
   };
   const config = readOptional(file, Boolean(named.table || named.bus));
   if (access === "change") requireSameDeployment(named);
-  if (!config || (await findMismatches(options, config, access)).length > 0) return open(named);
+  if (!config || (await findMismatches(options, config, access)).length > 0)
+    return openNamed(named);
   const conflict = await conflictOf(fromEnvironment, config, file, access, process.env);
-  if (!conflict) return openConfigured(config, file, named, access);
+  if (!conflict) return openConfigured(config, file, named, access, process.env);
   printError(`warning: ${conflict}. Showing the deployment that the environment variables name.`);
-  return open(named);
+  return openNamed(named);
 }
 
 /** Like `findConfigured`, for commands that synthesize stacks: the file has passed all checks, and its named files are inlined. */
@@ -125,6 +126,7 @@ export async function findConfigured(
     file,
     { table: options.table ?? table, bus: options.bus ?? bus },
     access,
+    variables,
   );
 }
 
@@ -234,6 +236,7 @@ async function openConfigured(
   file: string,
   named: Names,
   access: Access,
+  variables: NodeJS.ProcessEnv,
 ): Promise<Configured> {
   const region = regionOption() ?? config.region;
   if (region !== config.region) {
@@ -242,6 +245,7 @@ async function openConfigured(
     );
   }
   process.env.AWS_REGION = region;
+  printDeployment(config.name, [file, region, ...describeNames(named)], variables);
   // Skip the account check for a bus ARN, which callers in other accounts use.
   if (access === "change" && !named.bus?.startsWith("arn:")) await checkAccount(config, file);
   const { table, bus } = open(named, config.name);
@@ -256,6 +260,32 @@ async function openConfigured(
       return table();
     },
   };
+}
+
+/** Opens the deployment that a table or a bus names, without a configuration. */
+function openNamed(named: Names): Deployment {
+  const name = (named.bus && nameOfBus(named.bus)) || deploymentOfTable(named.table ?? "");
+  if (named.table || named.bus) printDeployment(name, describeNames(named), process.env);
+  return open(named, name);
+}
+
+/**
+ * Tells a person at a terminal which deployment and which Nomad the command uses. Drover can't check that they belong together,
+ * since `NOMAD_ADDR` is often a tunnel.
+ * @param sources what has selected the deployment.
+ */
+function printDeployment(
+  name: string | undefined,
+  sources: readonly string[],
+  { NOMAD_ADDR: address }: NodeJS.ProcessEnv,
+): void {
+  // A URL can hold a password.
+  const nomad = address ? `, NOMAD_ADDR=${address.replace(/(^|\/\/).*@/, "$1")}` : "";
+  printContext(`Deployment${name ? ` ${name}` : ""} (${sources.join(", ")})${nomad}`);
+}
+
+function describeNames({ table, bus }: Names): string[] {
+  return [...(table ? [`table ${table}`] : []), ...(bus ? [`bus ${bus}`] : [])];
 }
 
 /**
@@ -275,10 +305,7 @@ export async function checkAccount({ account }: Config, file: string): Promise<b
  * The bus has the deployment's name, and the table's name begins with it. So the name of the deployment, the bus or the
  * table is enough to find the other two.
  */
-function open(
-  named: Names,
-  name = (named.bus && nameOfBus(named.bus)) || deploymentOfTable(named.table ?? ""),
-): Deployment {
+function open(named: Names, name: string | undefined): Deployment {
   const throwUnnamed = (kind: keyof Names): never => {
     throw new UserError(
       `no configuration names the ${kind}: run this in the folder of ${DEFAULT_FILE} or pass --config, or pass --${kind} or set ${ENVIRONMENT[kind]}`,

@@ -52,6 +52,11 @@ export function printActivity(text: string): void {
   if (process.stderr.isTTY) printError(`${text} …`);
 }
 
+/** Prints one line that is never wrapped, if standard error is a terminal. A command whose output is captured prints none. */
+export function printContext(text: string): void {
+  if (process.stderr.isTTY && !captured) console.error(plain(text).replace(/\s/g, " "));
+}
+
 let hasStatusLine = false;
 
 /** In a terminal, shows a status line below the output until more is printed. Without a text, removes the status line. */

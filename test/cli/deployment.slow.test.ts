@@ -9,6 +9,7 @@ import { SWEEP_ITEM } from "../../core/contracts/stored/table.ts";
 import { createNodeTable } from "../../local/aws/dynamodb.ts";
 import { startCliWorld } from "../helpers/cli.ts";
 import { drover } from "./in-process.ts";
+import { pretendTerminal } from "./terminal.ts";
 
 const world = await startCliWorld();
 const { AWS_ENDPOINT_URL: endpoint } = world.environment;
@@ -68,6 +69,28 @@ it.each(Object.entries(OF_GREEN))("without a file %s is enough", async (name, va
   expect((await run("mode", { [name]: value })).stdout).toMatch(GREEN);
   await run(ANNOUNCE, { [name]: value });
   expect(buses).toEqual(["green"]);
+});
+
+it.each([
+  ["mode", {}, "Deployment blue (drover.yaml, eu-central-1)"],
+  ["mode --config green.yaml", {}, "Deployment green (green.yaml, eu-central-1)"],
+  ["mode --bus green", {}, "Deployment green (bus green)"],
+  [
+    "mode",
+    { NOMAD_ADDR: "http://me:secret@127.0.0.1:4646" },
+    "Deployment blue (drover.yaml, eu-central-1), NOMAD_ADDR=http://127.0.0.1:4646",
+  ],
+])("at a terminal, drover %s with %j names its deployment", async (line, variables, said) => {
+  const inScript = await run(line, { NOMAD_ADDR: undefined, ...variables });
+  pretendTerminal(40);
+  const { stdout, stderr } = await run(line, { NOMAD_ADDR: undefined, ...variables });
+  expect([inScript.stderr, stderr, stdout]).toEqual(["", `${said}\n`, inScript.stdout]);
+});
+
+it("at a terminal, drover services names the Nomad that its list comes from", async () => {
+  pretendTerminal();
+  const { stderr } = await run("services");
+  expect(stderr.split("\n")[0]).toContain(`NOMAD_ADDR=${world.environment.NOMAD_ADDR}`);
 });
 
 const WITH_SCRIPT = readFileSync("examples/small.yaml", "utf8")
