@@ -4,7 +4,7 @@
 name: drover
 account: "123456789012"
 region: eu-central-1
-mode: act
+mode: act # drains, heals and replaces nodes. For a trial, begin with "observe": docs/getting-started/deploy.md
 tags: { team: platform }
 # Only if your account requires them:
 # permissionsBoundary: arn:aws:iam::123456789012:policy/workloads

@@ -1,10 +1,40 @@
+import type { Group } from "../../core/contracts/config/groups.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
 import { commandToEnd, type ModeItem } from "../../core/contracts/stored/mode.ts";
-import { quoted } from "../../core/contracts/util/text.ts";
+import { listed, quoted } from "../../core/contracts/util/text.ts";
 import { explain } from "../../views/errors.ts";
 import { readMode } from "../../views/sources/table.ts";
 import { type Configured, withConfig } from "../deployment.ts";
 import { printError } from "../output.ts";
+
+/** The mode in which a new deployment starts, and what the file lets Drover do in the mode `act`. */
+export function describeMode({ mode, groups, cluster, rotate }: Config): string {
+  const inGroups = (action: string, applies: (group: Group) => unknown): string[] => {
+    const names = groups.filter((group) => !group.site && applies(group)).map(({ name }) => name);
+    return names.length > 0 ? [`${action}: ${listed(names)}`] : [];
+  };
+  const actions = [
+    ...inGroups("drain nodes before their instances end", () => true),
+    ...inGroups(
+      "replace instances that AWS will retire",
+      ({ events }) => events.health.action === "replace",
+    ),
+    ...inGroups("restart the agents of unhealthy nodes", ({ heal }) => heal.enabled),
+    ...inGroups("replace nodes that stay unhealthy", ({ heal }) => heal.enabled && heal.replace),
+    ...inGroups("scale groups with their jobs", ({ capacity }) => capacity),
+    ...inGroups("replace old machines", ({ patching }) => patching),
+    ...(cluster ? ["replace servers that fail"] : []),
+    ...(rotate?.of.length ? ["rotate credentials"] : []),
+  ];
+  const head =
+    mode === "act"
+      ? "Mode: act. Drover will"
+      : "Mode: observe. Drover only records what it would do. With mode: act, it will";
+  // A cluster that Drover creates gets no working nodes in the mode observe.
+  const trial =
+    mode === "act" && !cluster ? ["For a trial that changes no node, set mode: observe."] : [];
+  return [head, ...actions.map((action) => `  ${action}`), ...trial].join("\n");
+}
 
 /** Warns if a mode that an operator has set overrides a deployed change of `mode`. It never fails the deployment. */
 export async function warnOfOverriddenMode(

@@ -161,6 +161,15 @@ describe("drover deploy", () => {
   });
 
   it.each([
+    ["a first deployment", true, ["--yes"], {}],
+    ["its dry run", true, ["--dry-run"], {}],
+    ["an update", false, ["--yes"], existing()],
+  ])("%s names the mode: %s", async (_, expected, args, account) => {
+    const { stdout } = await deploy(args, account);
+    expect(/Mode: act. Drover will\n {2}drain nodes.*small-default/.test(stdout)).toBe(expected);
+  });
+
+  it.each([
     ["a new deployment asks once", "y", {}, [1, 5, 3]],
     ["a refused one changes nothing", "n", {}, [1, 0, 0]],
     ["an update leaves the question to the CDK", "n", existing(), [0, 3, 0]],

@@ -16,6 +16,7 @@ async function attached(more = "") {
   const file = readFileSync("examples/attach.yaml", "utf8")
     .replaceAll("123456789012", drills.world.aws.account)
     .replace("name: drover", "name: drill")
+    .replace("mode: observe", "mode: act")
     .replace("- name: nomad-clients", "- name: drill-default");
   writeFileSync(drills.environment.DROVER_CONFIG_FILE, `${file}\n${more}`);
   if (!more) delete drills.environment.CONSUL_HTTP_ADDR;

@@ -257,7 +257,9 @@ describe("server refuses", () => {
     expect(await drill("server", "--yes")).toMatchObject(refusal(/NOMAD_ADDR leads to the leader/));
     writeFileSync(
       environment.DROVER_CONFIG_FILE,
-      readFileSync("examples/attach.yaml", "utf8").replaceAll("123456789012", world.aws.account),
+      readFileSync("examples/attach.yaml", "utf8")
+        .replaceAll("123456789012", world.aws.account)
+        .replace("mode: observe", "mode: act"),
     );
     expect(await drill("server", "--yes")).toMatchObject(refusal(/a cluster that it has created/));
   });

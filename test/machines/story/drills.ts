@@ -41,6 +41,9 @@ export function withoutConsul(): string[] {
   const example = parse(readFileSync("examples/attach.yaml", "utf8"));
   const groups = [{ name: `${name}-default` }];
   const file = join(FOLDER, "without-consul.json");
-  writeFileSync(file, JSON.stringify({ ...example, name, account, region, nomad, groups }));
+  writeFileSync(
+    file,
+    JSON.stringify({ ...example, mode: "act", name, account, region, nomad, groups }),
+  );
   return ["--config", file];
 }
