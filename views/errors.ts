@@ -91,6 +91,13 @@ const SELF_EXPLANATORY = [
 
 /** An error as a sentence that says what to do. Only unexpected errors are shown with their stack trace. */
 export function explain(error: Error): string {
+  // Without credentials no call was made, so AWS has denied nothing.
+  if (
+    isPortError(error) &&
+    error.cause instanceof Error &&
+    error.cause.name === "CredentialsProviderError"
+  )
+    return explain(error.cause);
   if (SELF_EXPLANATORY.includes(error.name)) return error.message;
   const code = "code" in error ? String(error.code) : error.name;
   // Node quotes the URL of a proxy, which can hold a password.

@@ -54,7 +54,7 @@ export async function checkProbe(
     : `drover run roll-group ${quoted(group.name)}`;
   const lacking = await queryNomad((http) => countWithoutProbe(http, group.join.nodePool));
   if (!lacking)
-    return [ok("its machines have a probe, unless Drover 0.6.0 or earlier installed them", advice)];
+    return [ok("Drover installs a probe on its machines. Set NOMAD_ADDR to check the nodes")];
   if (lacking.value === 0) return [ok("all nodes of its node pool have a probe")];
   return [
     ok(

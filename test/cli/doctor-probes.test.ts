@@ -1,5 +1,7 @@
 import { expect, it, onTestFinished } from "vitest";
+import { runCheck } from "../../cli/doctor/finding.ts";
 import { checkProbe } from "../../cli/doctor/probes.ts";
+import { sdkCall } from "../../core/clients/aws/sdk.ts";
 import { Group } from "../../core/contracts/config/groups.ts";
 import { VirtualClock } from "../../local/clock.ts";
 import { startNomadFace } from "../../local/nomad/http.ts";
@@ -40,4 +42,17 @@ it("the doctor counts Drover's machines without a probe, and names the roll", as
   expect(await checkProbe(group(), true, await nomadWith(true))).toEqual([
     { state: "ok", text: expect.stringMatching(/^all nodes/) },
   ]);
+});
+
+it("without NOMAD_ADDR, the doctor advises no roll of machines that it has not looked at", async () => {
+  expect(await checkProbe(group(), true, {})).toEqual([
+    { state: "ok", text: expect.stringContaining("Set NOMAD_ADDR") },
+  ]);
+});
+
+it("the doctor says that credentials are missing, and not that AWS has denied a call", async () => {
+  const missing = Object.assign(new Error("none"), { name: "CredentialsProviderError" });
+  const call = () => sdkCall("ec2", "ec2:DescribeInstances", () => Promise.reject(missing));
+  const [{ text }] = await runCheck(["group", call]);
+  expect(text).toMatch(/^(no AWS|there are no valid) credentials/);
 });
