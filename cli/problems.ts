@@ -70,7 +70,10 @@ export function problemItems({ problems, unread }: ProblemList): Block["items"] 
   const items = problems.map((problem) => ({
     text: describeProblem(problem),
     command: inOneLine(problem.command),
-    afterwards: problem.afterwards && inOneLine(problem.afterwards),
+    afterwards: problem.afterwards && {
+      ...problem.afterwards,
+      command: inOneLine(problem.afterwards.command),
+    },
   }));
   // The block "Services" reports its own failure.
   const missing = unread.filter(({ title }) => title !== "Services");

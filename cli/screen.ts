@@ -7,7 +7,7 @@ export interface Advice {
   readonly text: string;
   readonly command?: string | undefined;
   /** A follow-up command. Since it may delete data, it is shown only together with the whole text and the first command. */
-  readonly afterwards?: string | undefined;
+  readonly afterwards?: { readonly text: string; readonly command: string } | undefined;
 }
 
 /** A part of a screen. */
@@ -89,7 +89,12 @@ function fitAdvice(items: Block["items"], space: number): string[][] {
       return [
         ...cut(text),
         `  ${command}`,
-        ...(hasFollowUps && afterwards ? [`  Afterwards: ${afterwards}`] : []),
+        ...(hasFollowUps && afterwards
+          ? [
+              ...cut(`${afterwards.text}:`).map((line) => `  ${line.trim()}`),
+              `  ${afterwards.command}`,
+            ]
+          : []),
       ];
     });
   const whole = format(true);

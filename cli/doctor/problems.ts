@@ -81,6 +81,6 @@ function findingOf(problem: Problem, isSetupOnly: boolean): Finding {
   return {
     about: code === "site" ? `site ${subject?.id}` : ABOUT[code],
     ...result(oneLine(describeProblem(problem), 2_000), plain(command)),
-    ...(afterwards && { advice: `Afterwards: ${plain(afterwards)}` }),
+    ...(afterwards && { advice: `${afterwards.text}: ${plain(afterwards.command)}` }),
   };
 }

@@ -82,7 +82,7 @@ function need(
       <strong>${title}</strong>${since && html` <small>began ${relative(since)}</small>`}
       <p>${unbroken(readable(why))}</p>
       <code>${command}</code>
-      ${afterwards && html`<p>Afterwards:</p><code>${afterwards}</code>`}
+      ${afterwards && html`<p>${afterwards.text}:</p><code>${afterwards.command}</code>`}
     </div>
     ${action ? cell(action, open) : href && link(html`Open<span class="unseen">: ${title}</span>`, href, "button")}
     ${key && button(html`Dismiss<span class="unseen">: ${title}</span>`, () => dismiss(key))}

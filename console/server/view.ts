@@ -71,8 +71,8 @@ export interface Need {
   readonly title: string;
   readonly why: string;
   readonly command: string;
-  /** A command for when the advice has been followed. */
-  readonly afterwards?: string | undefined;
+  /** A command for when the advice has been followed, and the words that announce it. */
+  readonly afterwards?: { readonly text: string; readonly command: string } | undefined;
   readonly since?: number | undefined;
   readonly href?: string;
   readonly action?: Action;

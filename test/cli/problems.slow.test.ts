@@ -145,12 +145,12 @@ it.each([1, 3, 6, 40])(
     const items = Array(count).fill({
       text: "word ".repeat(45),
       command: "copy",
-      afterwards: "delete",
+      afterwards: { text: "Afterwards", command: "delete" },
     });
     const lines = formatScreen([{ title: "Problems", items, command: "drover doctor" }]).split(
       "\n",
     );
-    const before = lines.filter((_, index) => lines[index + 1]?.includes("delete"));
+    const before = lines.filter((_, index) => lines[index + 2]?.includes("delete"));
     expect(lines.filter((line) => line.trim() === "copy").length).toBeGreaterThanOrEqual(
       Math.min(count, 6),
     );

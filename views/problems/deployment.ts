@@ -51,7 +51,7 @@ export function* deploymentProblems(cluster: Cluster, now: Date): Iterable<Probl
       code: "missing-group",
       tone: "bad",
       title: `Auto Scaling has no group ${name}`,
-      why: "Check its name in the configuration, and that it has been deployed.",
+      why: "Check its name in the configuration, and that it has been deployed. To list the groups:",
       command: `aws autoscaling describe-auto-scaling-groups --query "AutoScalingGroups[].AutoScalingGroupName"`,
     };
   }
@@ -107,7 +107,7 @@ function* pauseProblems({ config, sources, groupNames }: Cluster, now: Date): It
       code: "paused",
       tone: "warn",
       title: `Drover is paused${group ? ` for ${group}` : ""}`,
-      why: "Drover takes no action, and terminate hooks time out.",
+      why: "Drover takes no action, and terminate hooks time out. To end the pause:",
       command: commandToEnd("pause", group),
       subject: { kind: "mode", id: group },
     };

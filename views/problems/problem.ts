@@ -12,8 +12,8 @@ export interface Problem {
   readonly why: string;
   /** A command that repairs the problem, or leads to the repair. It deletes no data. */
   readonly command: string;
-  /** A command to run after the advice has been followed. It may delete data. */
-  readonly afterwards?: string | undefined;
+  /** A command to run after the advice has been followed, and the words that announce it. It may delete data. */
+  readonly afterwards?: { readonly text: string; readonly command: string } | undefined;
   readonly since?: Date | undefined;
   readonly subject?: Subject;
   /** Identifies a problem that has ended, so that a user can dismiss it. */

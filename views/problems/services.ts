@@ -11,6 +11,7 @@ import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { volumeFaultsOf } from "../../core/health/kept-volumes.ts";
 import { statusOf } from "../../core/nodes/status.ts";
 import { causeFor, isPlannedStop, lackingSince } from "../../core/services/outages.ts";
+import { describeSharedNames } from "../../core/services/problems/shared-names.ts";
 import { causeOf, failingNodes } from "../failing-nodes.ts";
 import { URGENT } from "../services.ts";
 import type { Problem } from "./problem.ts";
@@ -25,7 +26,7 @@ const PERSISTENT_FAULTS: Readonly<Record<string, string>> = {
 const SHORT_SECONDS = 600;
 
 /**
- * The nodes on which tasks fail, and the task groups whose faults need a person for another reason.
+ * The nodes on which tasks fail, the task groups whose faults need a person for another reason, and shared service names.
  * @param short the task groups that the sweep has seen short of replicas, and since when.
  */
 export function* serviceProblems(
@@ -76,18 +77,31 @@ export function* serviceProblems(
       subject: { kind: "services", id },
     };
   }
+  for (const { name, why, command } of describeSharedNames(rows)) {
+    const title = `Several namespaces use the service name ${name}`;
+    // A job that moves to another namespace shares its name for a while, which must fail no pipeline.
+    yield {
+      code: "service",
+      tone: "warn",
+      isNote: true,
+      title,
+      why,
+      command,
+      subject: { kind: "services" },
+    };
+  }
 }
 
 /** The instances that Drover keeps for their data. */
 export function* dataProblems(
   warnings: Awaited<ReturnType<typeof readDataWarnings>>,
 ): Iterable<Problem> {
-  for (const { instanceId: id, why, command: afterwards } of warnings) {
+  for (const { instanceId: id, why, release: afterwards } of warnings) {
     yield {
       code: "local-data",
       tone: "warn",
       title: `${id} holds local data`,
-      why: `${why}.`,
+      why: `${why}. To open a shell on the instance:`,
       command: `aws ssm start-session --target ${id}`,
       afterwards,
       subject: { kind: "nodes", id },

@@ -23,7 +23,7 @@ import {
 } from "../../contracts/stored/local-data.ts";
 import type { RunItem } from "../../contracts/stored/run-item.ts";
 import { addSeconds, secondsBetween } from "../../contracts/util/time.ts";
-import { dataWarning, withoutAcceptedLoss } from "../../data/advice.ts";
+import { type DataWarning, dataWarning, withoutAcceptedLoss } from "../../data/advice.ts";
 import { heldData } from "../../data/inventory.ts";
 import { type Stake, stakeOf, type Terms } from "../../data/stake.ts";
 import { hasData, policyForNode, withoutKeptData } from "../../data/task-group.ts";
@@ -105,7 +105,7 @@ export async function readDataWarnings(
   { documents, table }: { readonly documents: DynamoDBDocumentClient; readonly table: string },
   runs: readonly RunItem[],
   config: Pick<Config, "groups"> = { groups: [] },
-): Promise<{ instanceId: InstanceId; why: string; command?: string }[]> {
+): Promise<(DataWarning & { readonly instanceId: InstanceId })[]> {
   const inventory = await createDataInventory(documents, table).read();
   return [...inventory].flatMap(([instanceId, held]) => {
     const { disruption } = policiesOf(config, held[0]?.instanceGroup);

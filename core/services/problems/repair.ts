@@ -45,9 +45,9 @@ export function repairOf(service: ServiceStatus, healthy: number, lacksCapacity:
   if (history?.revertTo !== undefined && (isVersionBroken || healthy === 0)) {
     const prevention = group.autoRevert
       ? ""
-      : " With auto_revert in its update block, Nomad reverts automatically.";
+      : " Only with auto_revert in the update block does it revert the job itself.";
     return {
-      advice: `Nomad does not replace the allocations of a failed deployment. Revert to version ${history.revertTo}, the last stable one.${prevention}`,
+      advice: `Nomad does not replace the allocations of a failed deployment.${prevention} Revert to version ${history.revertTo}, the last stable one.`,
       command: nomad(group, "job revert", group.jobId, history.revertTo),
       ...ofNode,
     };
