@@ -148,6 +148,7 @@ export function summaryOf(rows: readonly ServiceRow[]): string {
     rows.filter(({ problems }) => problems.some((each) => each.code === code)).length;
   const counts = [
     [rows.filter(hasFault).length, "in trouble"],
+    [having("shared-name"), "with another namespace's service name"],
     [having("one-node"), "with all replicas on one node"],
     [having("data-may-stay"), "could start without its data"],
     [having("blocked"), "would block a drain"],

@@ -37,6 +37,8 @@ const METRIC_OF = {
   "servers-unusable": undefined,
   "group-blocked": undefined,
   "group-at-maximum": undefined,
+  // This one has no alarm.
+  "service-name-shared": undefined,
 } as const;
 
 /** Limits the sweep's item. Further faults are reported as these end. */
@@ -80,6 +82,12 @@ export class Faults {
   isReported(finding: FaultFinding, subject: string, code?: string): boolean {
     const reported = this.#reported.get(keyOf({ finding, subject }));
     return reported !== undefined && (!code || reported.code === code);
+  }
+
+  reportedSubjects(finding: FaultFinding): string[] {
+    return [...this.#reported.values()].flatMap((each) =>
+      each.finding === finding ? each.subject : [],
+    );
   }
 
   /** Reports the faults that have begun, have another code, or have outlived their cause. The next call repeats a report that fails. */

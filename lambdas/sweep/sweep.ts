@@ -29,6 +29,7 @@ import { RULES } from "./rules.ts";
 import { retryFailedScalings } from "./scaled-jobs.ts";
 import { checkServices, readServices, SERVICE_SOURCES } from "./services.ts";
 import { findFailingSetups } from "./setups.ts";
+import { checkSharedNames } from "./shared-names.ts";
 import { SparseMetrics } from "./sparse-metrics.ts";
 import { type Finding, isConfigured, type Survey } from "./survey.ts";
 import { awaitAll, createTryCall, type Sweeper, type TryCall } from "./sweeper.ts";
@@ -166,6 +167,7 @@ async function findProblems(
   async function checkCausesAndServices(): Promise<void> {
     const check = { survey, before, faults, ports, tryCall };
     const list = await readServices(check);
+    after = { ...after, sharedNames: checkSharedNames(list, check) };
     try {
       const active = (await reads.ticks).map(({ tick }) => tick.nodeId);
       const found = await checkCauses({ groups, list, setups: await reads.setups, active }, check);

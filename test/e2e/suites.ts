@@ -22,6 +22,7 @@ const HANDS_OFF = real(
   "moves",
   "service-down",
   "advice",
+  "shared-names",
   "failed-scaling",
   "autoscaling",
   "existing-cluster",

@@ -33,10 +33,11 @@ export const FAULTS = [
   "deployment",
   "degraded",
 ] as const;
-/** The faults, then a mistake in the job, then the risks that matter only when a node is lost or drained. */
+/** The faults, then mistakes in the job, then the risks that matter only when a node is lost or drained. */
 export const PROBLEMS = [
   ...FAULTS,
   "service-name",
+  "shared-name",
   "one-node",
   "cut-link",
   "data-may-stay",
@@ -87,6 +88,8 @@ const ServiceRow = z.object({
   awaitsPromotion: z.boolean().optional(),
   /** The task group has a fault or unproven replicas, but a rule or its `meta` exempts it from the alarm `service-down`. */
   mayBeDown: z.boolean().optional(),
+  /** Its Consul services that a job of another namespace registers, too. */
+  sharedNames: z.array(z.string()).optional(),
   /** The task group writes to a kept volume of its node pool. */
   hasKeptVolume: z.boolean().optional(),
   /**
@@ -150,9 +153,11 @@ export function hasFault({ problems }: Pick<ServiceRow, "problems">): boolean {
   return problems.some(({ code }) => FAULTS.some((fault) => fault === code));
 }
 
-/** What is wrong with a task group, apart from the advice about drains and its data. */
+/** What is wrong with a task group, apart from the advice about drains, its data and shared names. */
 export function faultsOf({ problems }: ServiceRow): string {
-  const faults = problems.filter(({ code }) => code !== "blocked" && code !== "data-may-stay");
+  const faults = problems.filter(
+    ({ code }) => !["blocked", "data-may-stay", "shared-name"].includes(code),
+  );
   return faults.map(({ text }) => text).join("; ");
 }
 

@@ -150,6 +150,11 @@ export const SweepMemory = z.object({
   pendingJoins: z.array(PendingJoin).readonly().optional(),
   failedJoins: z.array(FailedJoins).readonly().optional(),
   shortServices: z.array(ShortService).readonly().optional(),
+  /** The Consul services that jobs of several namespaces register, and since when. */
+  sharedNames: z
+    .array(z.object({ name: z.string(), since: Instant }))
+    .readonly()
+    .optional(),
   /** Since when Nomad has answered, while there was no current list of services. */
   noListSince: Instant.optional(),
   faults: z.array(ReportedFault).readonly().optional(),
