@@ -21,6 +21,7 @@ export function writeConfig(output: string, text: string): void {
 export function addDisruption(file: Document, path: readonly (string | number)[]): void {
   const policy = file.createNode({ singleReplica: "auto", finalSnapshot: { keepDays: 14 } });
   policy.commentBefore = DISRUPTION_COMMENT;
+  policy.comment = EXEMPTION_COMMENT;
   file.setIn([...path, "disruption"], policy);
 }
 
@@ -29,6 +30,9 @@ const DISRUPTION_COMMENT = ` In a voluntary drain of a node, a service with one 
  keeps its node instead. So do host paths and host volumes, until a rule gives their data up; a restart begins
  with an empty allocation folder. Before an instance with such data ends, Drover takes EBS snapshots of it,
  which are charged by size: "drover docs local-data".`;
+
+const EXEMPTION_COMMENT = ` A service that stays down raises an urgent alarm. To exempt jobs, such as those of a namespace for development:
+ rules: [{namespace: dev, mayBeDown: true}]`;
 
 /** The section `alarms`; undefined if the user has given neither a topic nor an address. */
 export function alarmsOf({

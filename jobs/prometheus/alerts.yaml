@@ -62,6 +62,8 @@ groups:
         for: 15m
         labels:
           severity: routine
+          # The alarm job-waiting reports the same, and leaves out the jobs with mayBeDown.
+          drover_notify: "false"
         annotations:
           summary: Job {{ $labels.exported_job }} in namespace {{ $labels.namespace }} waits for a node.
           runbook_url: docs/alarms.md#job-not-placed

@@ -20,6 +20,7 @@ import {
 import { reserving } from "../../core/engine/ports/deadline.ts";
 import { PortError } from "../../core/engine/ports/index.ts";
 import { statusOf } from "../../core/nodes/status.ts";
+import { isExempt } from "../../core/services/exemption.ts";
 import { addFailedScalings } from "./failed-scalings.ts";
 import { type Growth, planGrowth } from "./grow.ts";
 import type { NodeGroup } from "./node-group.ts";
@@ -31,7 +32,13 @@ import { isReturning, markFailedReturns } from "./returning.ts";
 import { scaleIn } from "./scale-in.ts";
 import { type Candidate, dueAt } from "./shrink.ts";
 import { sitesIn } from "./sites.ts";
-import { readForShrinking, readSurvey, type ShrinkSurvey, type Survey } from "./survey.ts";
+import {
+  isEntryOf,
+  readForShrinking,
+  readSurvey,
+  type ShrinkSurvey,
+  type Survey,
+} from "./survey.ts";
 import { advanceWaits } from "./waits.ts";
 import { suspendZoneRebalancing } from "./zone-rebalancing.ts";
 
@@ -147,9 +154,11 @@ async function run(
   const survey = markFailedReturns(pass, await readSurvey(scaler, pass.record, blocked));
   const managed = survey.nodeGroups.filter(({ config }) => config.capacity);
   for (const { memory } of survey.nodeGroups) memory.would = undefined;
-  const growth = planGrowth(await addFailedScalings(survey, scaler));
+  const withScalings = await addFailedScalings(survey, scaler);
+  const growth = planGrowth(withScalings);
   const jobs = await advanceWaits(growth.jobs, survey, scaler.ports);
   reportJobs(pass, jobs);
+  reportLongestWait(pass, jobs, withScalings, scaler);
   const hidden = managed.length > 0 ? await scaler.ports.nomad.hiddenNamespaces() : undefined;
   const tokenGap = hidden && `the Nomad token lacks read-job in ${hidden}`;
   pass.begin("grow");
@@ -267,8 +276,25 @@ function reportJobs(pass: ScalePass, jobs: readonly WaitingJob[]): void {
     before.delete(nameOf(job));
   }
   for (const name of before.keys()) pass.saw(`${name} no longer waits for capacity`);
+}
+
+/**
+ * Writes the metric of the alarm job-waiting, which leaves out exempt jobs.
+ * @param jobs the longest wait first.
+ */
+function reportLongestWait(
+  pass: ScalePass,
+  jobs: readonly WaitingJob[],
+  { queue }: Survey,
+  { config }: Scaler,
+): void {
+  const longest = jobs.find((job) => {
+    const queued = queue.find(({ group }) => isEntryOf(job, group));
+    // A rule names a dispatched or periodic run by its parent, as the entry does.
+    return !queued || !isExempt({ ...queued.group, jobId: job.jobId }, config.groups);
+  });
   pass.ports.metrics.seconds(
     METRICS.jobWaitSeconds,
-    secondsBetween(jobs[0]?.since ?? pass.now, pass.now),
+    secondsBetween(longest?.since ?? pass.now, pass.now),
   );
 }

@@ -66,7 +66,7 @@ export const METRIC_MEANINGS: Readonly<Record<string, Partial<Record<MetricName,
   Jobs: {
     NewServiceOutages: "A job is reported as down or short of replicas. Each report counts once.",
     ServicesDown: "A job is down or stays short of replicas. Each sweep counts it.",
-    JobWaitSeconds: "The longest time that a job has now been waiting for placement, or 0.",
+    JobWaitSeconds: "The longest time that a job has now been waiting for placement, or 0. Jobs with `mayBeDown` do not count.",
     PlatformJobsFailing: "A job of the platform has not run, or could not be updated, for too long. Each check counts it.",
     PlatformJobsChanged: "Somebody has changed a job of the platform, or that change holds back another update.",
     SigningKeysNotPublished: "Nomad's signing keys could not be copied to S3.",

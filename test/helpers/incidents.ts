@@ -53,14 +53,11 @@ function handlesOf(world: WholeCluster, group, memoryMb: number) {
     run: (id: string, more = {}) => nomad.registerJob({ id, check: true, memoryMb, ...more }),
     hostOf: (job: string) =>
       [...group.members.keys()].find((id) => world.nodeId(id) === nomad.serving(job)[0].nodeId),
-    /** The mails of the next minutes, apart from those about the allocations of a lost instance. */
+    /** The mails of the next minutes. */
     async mailsWithin(minutes: number): Promise<string[]> {
       const before = aws.mails.length;
       await pass(minutes);
-      return aws.mails
-        .slice(before)
-        .map(({ text }) => text)
-        .filter((text) => !text.includes("moved safely"));
+      return aws.mails.slice(before).map(({ text }) => text);
     },
     causes: () => world.table.get(SWEEP_ITEM).report.causes ?? [],
   };

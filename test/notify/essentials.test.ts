@@ -29,6 +29,16 @@ it.each([
   ],
   ["a dead node's tasks", [node("cut-short", { needsNoAction: true })], 1],
   [
+    "a dead node's tasks that wait for placement",
+    [node("cut-short", { needsNoAction: true, harms: ["agent-silent", "unplaced"] })],
+    1,
+  ],
+  [
+    "replicas that wait for placement",
+    [node("cut-short", { needsNoAction: true, harms: ["unplaced"] })],
+    0,
+  ],
+  [
     "patching that leaves data as allowed",
     [node("drained", { run: PATCH, snapshots: ["snap-1"], needsNoAction: true })],
     0,
@@ -160,6 +170,14 @@ it.each(["service-down", "service-recovered"])(
   },
 );
 
+it("the mail about one of many outages has no repair command, since it lacks the advice for it", async () => {
+  const world = new Notifying({ config });
+  const outage = { finding: "service-down", job: "web", why: "down", isOneOfMany: true };
+  world.tell("Finding", { ...outage, command: "nomad job revert web 1" });
+  await world.clock.advance(60);
+  expect(world.aws.mails[0].text).toContain("- down\n\ndrover status\n");
+});
+
 it("a message about 2,000 jobs counts those that it can't name", async () => {
   const world = new Notifying({ config, batchSize: 1_000 });
   for (let n = 0; n < 2_000; n++)
@@ -206,6 +224,19 @@ it.each([
   ["an accepted loss", [DEAD, { ...LOST, accepted: true }], "completed", true],
   ["a loss", [DEAD, LOST], "completed", false],
   ["data that no running job had", [DEAD], "failed", false],
+  [
+    "missing replicas",
+    ["unplaced", "unhealthy"].map((kind) => ({ kind, job: "web" })),
+    "unneeded",
+    true,
+  ],
+  [
+    "a task that did not stop",
+    [{ kind: "unhealthy", job: "web", isHung: true }],
+    "unneeded",
+    false,
+  ],
+  ["a count that stays raised", [{ kind: "count-left", job: "web" }], "unneeded", false],
   ["unknown harm", [], "unneeded", false],
 ])("whether a drain with %s needs no action", (_, harm, state, expected) => {
   expect(isHarmSettled({ harm, finalSnapshot: { state } })).toBe(expected);

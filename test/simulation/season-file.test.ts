@@ -24,6 +24,7 @@ const EDITS = [
     from: / heal:\n/g,
     to: "$&      probeJob: { id: node-probe }\n",
   },
+  { advice: "To exempt jobs", from: /# (?=rules:)/g, to: "" },
   {
     advice: 'add the section consul: "drover docs join consul"',
     from: /$/,

@@ -30,7 +30,9 @@ const Rule = z
     mayBeDown: z
       .boolean()
       .optional()
-      .describe("`true`: they raise no alarm [`service-down`](../alarms.md#service-down)."),
+      .describe(
+        "`true`: their missing replicas cause [no alarm and no message](../tasks/services.md#exempt-a-job).",
+      ),
   })
   .refine(
     (rule) =>

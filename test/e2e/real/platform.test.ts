@@ -252,17 +252,34 @@ test("an alert reaches SNS with its link to the runbook, and samples are signed 
     expect.stringMatching(/can't scrape broken.*https:\/\/example.com\/runbook#target-down/s),
   );
   expect(messages()).toContain("Tasks of job crashing in namespace default keep restarting");
-  // The first test's pool had no nodes, and Nomad reports the gauges of a purged job for another minute.
-  expect(messages()).not.toMatch(/Job (?!ebs-controller )\S+ in namespace \S+ waits for a node/);
-  const others = messages().replaceAll(/Job ebs-controller [^#]*#job-not-placed/g, "");
   // The disk and the memory of this machine may well be full.
-  expect(others.match(/#(?!target-down|host-|task-restarting)[\w-]+/g)).toBeNull();
+  expect(messages().match(/#(?!target-down|host-|task-restarting)[\w-]+/g)).toBeNull();
   // All of these alerts are routine.
   const topics = aws.heard.flatMap(({ body }) => new URLSearchParams(body).get("TopicArn") ?? []);
   expect(new Set(topics)).toEqual(new Set([onLoopback.prometheus.topic_arn]));
   expect(aws.heard.find(({ url }) => url.pathname === "/write")?.headers.authorization).toContain(
     "/aps/aws4_request",
   );
+});
+
+test("an alert without a summary is sent with its name and description, and JobNotPlaced is not sent", async () => {
+  const { rules } = parse(readFileSync("jobs/prometheus/alerts.yaml", "utf8")).groups.find(
+    (group) => group.rules.some(({ alert }) => alert === "JobNotPlaced"),
+  );
+  const { alert, labels } = rules.find((each) => each.alert === "JobNotPlaced");
+  const alerts = [
+    { labels: { ...labels, alertname: alert } },
+    { labels: { alertname: "NoOrders" }, annotations: { description: "Nobody has ordered." } },
+  ];
+  const api = `http://${new URL(await prometheus()).hostname}:9093/api/v2/alerts`;
+  const headers = { "Content-Type": "application/json" };
+  await fetch(api, { method: "POST", headers, body: JSON.stringify(alerts) });
+
+  const messages = () =>
+    aws.heard.map(({ body }) => new URLSearchParams(body).get("Message")?.trim());
+  await expect.poll(messages).toContain("firing: NoOrders\nNobody has ordered.");
+  const listed = await (await fetch(`${api}?filter=alertname=${alert}`)).json();
+  expect(listed[0].receivers).toEqual([{ name: "nobody" }]);
 });
 
 test("Grafana's task gets its password, Prometheus's address and the dashboards", async () => {

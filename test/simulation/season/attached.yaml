@@ -45,6 +45,8 @@ groups:
       singleReplica: auto
       finalSnapshot:
         keepDays: 14
+      # A service that stays down raises an urgent alarm. To exempt jobs, such as those of a namespace for development:
+      rules: [{namespace: dev, mayBeDown: true}]
   - name: build
     keepTerminateHook: true
     terminateHooks:
@@ -66,6 +68,8 @@ groups:
       singleReplica: auto
       finalSnapshot:
         keepDays: 14
+      # A service that stays down raises an urgent alarm. To exempt jobs, such as those of a namespace for development:
+      rules: [{namespace: dev, mayBeDown: true}]
 rotate: {}
 runbooks:
   principals:

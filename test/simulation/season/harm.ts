@@ -7,6 +7,7 @@ import { PRODUCTS, TITLES } from "../../../core/contracts/stored/snapshots.ts";
 import { addSeconds } from "../../../core/contracts/util/time.ts";
 import type { Episode } from "../../helpers/alarms.ts";
 import { DAY, type SeasonCluster } from "./cluster.ts";
+import { DEVELOPMENT } from "./developers.ts";
 
 // Harm is read from the models, and from nothing that Drover has stored or measured.
 
@@ -36,7 +37,9 @@ export function harmsOf(world: SeasonCluster): string[] {
   const { nomad, servers, config } = world;
   const services = [...nomad.state.jobs.values()].filter(
     ({ type, id, namespace, count }) =>
-      type === "service" && nomad.serving(id, namespace).length < count,
+      type === "service" &&
+      namespace !== DEVELOPMENT &&
+      nomad.serving(id, namespace).length < count,
   );
   const pools = world.pools.filter(
     ({ name }) =>

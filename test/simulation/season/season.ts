@@ -3,6 +3,7 @@ import { Alarms, type Episode } from "../../helpers/alarms.ts";
 import { AttachedCluster } from "./attached.ts";
 import { HOUR, MINUTE, SeasonCluster } from "./cluster.ts";
 import { watchData } from "./database.ts";
+import { startDevelopers } from "./developers.ts";
 import { FAULTS, type Fault, publishImages, watchVerdicts } from "./faults.ts";
 import { Functions } from "./functions.ts";
 import { falseAlarms, unreportedHarms } from "./harm.ts";
@@ -45,6 +46,7 @@ export async function playSeason(written: object, options: SeasonOptions) {
   await world.deploy();
   watchData(world);
   startOwner(world);
+  startDevelopers(world, functions);
   if (config.cluster) publishImages(world);
   const repairs = new Repairs(world, functions, alarms, faults, seed);
   const oldest = watchAges(world, broken);
