@@ -241,3 +241,11 @@ it.each([
 ])("whether a drain with %s needs no action", (_, harm, state, expected) => {
   expect(isHarmSettled({ harm, finalSnapshot: { state } })).toBe(expected);
 });
+
+it.each([
+  ["a node that was up", [], false],
+  ["a dead node", [DEAD], true],
+])("whether tasks that ended with the instance of %s need no action", (_, more, expected) => {
+  const harm = [{ kind: "unplaced", job: "web" }, ...more];
+  expect(isHarmSettled({ harm, cutShort: { why: "web.g[0]" } })).toBe(expected);
+});

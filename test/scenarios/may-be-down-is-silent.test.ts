@@ -39,3 +39,17 @@ it("a job that is not exempt raises both alarms beside an exempt job, and its ma
     },
   ]);
 });
+
+it("a pool with exempt jobs is scaled to zero in silence", async () => {
+  const world = await WholeCluster.deployed(withRule());
+  world.nomad.state.namespaces.add("dev");
+  world.nomad.registerJob({ id: "try", namespace: "dev", count: 2, check: true });
+  await world.clock.advance(120);
+
+  world.aws.autoScaling.updateGroup(world.pool().name, { min: 0, max: 0, desired: 0 });
+  await world.clock.advance(30 * 60);
+
+  expect(world.nomad.serving("try", "dev")).toEqual([]);
+  const alarms = [world.alarmStates("service-down"), world.alarmStates("job-waiting")];
+  expect([world.mails, alarms]).toEqual([[], [[], []]]);
+});
