@@ -21,6 +21,10 @@ export function describeMode({ mode, groups, cluster, rotate }: Config): string 
     ),
     ...inGroups("restart the agents of unhealthy nodes", ({ heal }) => heal.enabled),
     ...inGroups("replace nodes that stay unhealthy", ({ heal }) => heal.enabled && heal.replace),
+    ...inGroups(
+      "reboot hung hosts that hold local data",
+      ({ heal }) => heal.enabled && heal.reboot,
+    ),
     ...inGroups("scale groups with their jobs", ({ capacity }) => capacity),
     ...inGroups("replace old machines", ({ patching }) => patching),
     ...(cluster ? ["replace servers that fail"] : []),

@@ -16,8 +16,12 @@ it("a file that observes says what the mode act would allow", () => {
 
 it("a file without a mode names each action with the groups that allow it, and the way to a trial", () => {
   const groups = [
-    { name: "web", capacity: {}, patching: {} },
-    { name: "db", heal: { replace: false }, events: { health: { action: "ignore" } } },
+    { name: "web", capacity: {}, patching: { maxAgeDays: 21 } },
+    {
+      name: "db",
+      heal: { replace: false, reboot: true },
+      events: { health: { action: "ignore" } },
+    },
     { name: "build", heal: { enabled: false } },
   ];
   expect(linesOf({ mode: undefined, groups })).toEqual([
@@ -26,6 +30,7 @@ it("a file without a mode names each action with the groups that allow it, and t
     "  replace instances that AWS will retire: web, build",
     "  restart the agents of unhealthy nodes: web, db",
     "  replace nodes that stay unhealthy: web",
+    "  reboot hung hosts that hold local data: db",
     "  scale groups with their jobs: web",
     "  replace old machines: web",
     "For a trial that changes no node, set mode: observe.",

@@ -52,7 +52,12 @@ it("if no replacement comes, the owner is paged within 20 minutes, and gets an a
 outsideGate(() => {
   it.each([
     ["a lost disk", { dockerVolumes: ["/srv/web:/data"] }, "disk was not copied: web", false],
-    ["a stopped batch run", { type: "batch", check: false }, "told to stop.*web", true],
+    [
+      "a stopped batch run",
+      { type: "batch", check: false, reschedule: { attempts: 0 } },
+      "told to stop.*web",
+      true,
+    ],
   ])("%s is mailed, also for an exempt job", async (_, job, harm, warnsOfRuns) => {
     const { world, interrupt } = await spotPool({ ...job, meta: { drover_may_be_down: "true" } });
 
