@@ -57,13 +57,13 @@ it.each([
 });
 
 it.each([
-  [0, created],
-  [1, withWiki],
-])("a terminated node with %i services has as many mails", async (count, start) => {
+  ["no service", created],
+  ["a service that returns", withWiki],
+])("a terminated node with %s sends no mail", async (_, start) => {
   const stage = await start();
   lose(stage);
   await stage.pass(10);
-  expect(stage.aws.mails, stage.aws.mails[0]?.text).toHaveLength(count);
+  expect(stage.aws.mails, stage.aws.mails[0]?.text).toHaveLength(0);
 });
 
 outsideGate(() => {

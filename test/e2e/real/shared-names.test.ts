@@ -21,6 +21,11 @@ it("status names both jobs that register one name from two namespaces, and none 
   const clients = [{ instanceId: "i-00000000000a0a001", consul: agent }];
   const nomad = await startRealNomad({ bin: program("nomad"), clients });
   onTestFinished(() => nomad.stop());
+  Object.assign(process.env, {
+    AWS_REGION: "eu-central-1",
+    AWS_ACCESS_KEY_ID: "local",
+    AWS_SECRET_ACCESS_KEY: "local",
+  });
   const world = await startCliWorld();
   onTestFinished(() => world.stop());
 

@@ -2,6 +2,7 @@ import { patchedGroups } from "../../../core/contracts/config/patching.ts";
 import { RunEvent } from "../../../core/contracts/events/outcomes.ts";
 import { secondsBetween } from "../../../core/contracts/util/time.ts";
 import { DAY, HOUR, type SeasonCluster } from "./cluster.ts";
+import { DEVELOPMENT } from "./developers.ts";
 
 // What only weeks show: machines that age, services that are restarted again and again, and things that pile up.
 
@@ -51,6 +52,8 @@ export function watchRestarts(
     const { job, nodeId, migrate, clientStatus } = allocation;
     const hasLeft = (migrate && clientStatus === "complete") || clientStatus === "lost";
     if (!hasLeft || job.type !== "service" || seen.has(allocation)) return;
+    // The developers' replicas never serve, and healing rightly tries another node for those that fail their checks.
+    if (job.namespace === DEVELOPMENT) return;
     seen.add(allocation);
     if (nomad.job(job.id, job.namespace).count > 1) return;
     if (nomad.serving(job.id, job.namespace).some((each) => each !== allocation)) return;
