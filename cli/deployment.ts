@@ -280,7 +280,7 @@ function printDeployment(
   { NOMAD_ADDR: address }: NodeJS.ProcessEnv,
 ): void {
   // A URL can hold a password.
-  const nomad = address ? `, NOMAD_ADDR=${address.replace(/(^|\/\/).*@/, "$1")}` : "";
+  const nomad = address ? `, NOMAD_ADDR=${address.replace(/^(\w+:\/\/)?.*@/, "$1")}` : "";
   printContext(`Deployment${name ? ` ${name}` : ""} (${sources.join(", ")})${nomad}`);
 }
 

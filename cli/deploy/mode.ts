@@ -23,7 +23,7 @@ export function describeMode({ mode, groups, cluster, rotate }: Config): string 
     ...inGroups("replace nodes that stay unhealthy", ({ heal }) => heal.enabled && heal.replace),
     ...inGroups(
       "reboot hung hosts that hold local data",
-      ({ heal }) => heal.enabled && heal.reboot,
+      ({ heal }) => heal.enabled && heal.replace && heal.reboot,
     ),
     ...inGroups("scale groups with their jobs", ({ capacity }) => capacity),
     ...inGroups("replace old machines", ({ patching }) => patching),

@@ -16,7 +16,7 @@ it("a file that observes says what the mode act would allow", () => {
 
 it("a file without a mode names each action with the groups that allow it, and the way to a trial", () => {
   const groups = [
-    { name: "web", capacity: {}, patching: { maxAgeDays: 21 } },
+    { name: "web", heal: { reboot: true }, capacity: {}, patching: { maxAgeDays: 21 } },
     {
       name: "db",
       heal: { replace: false, reboot: true },
@@ -30,7 +30,7 @@ it("a file without a mode names each action with the groups that allow it, and t
     "  replace instances that AWS will retire: web, build",
     "  restart the agents of unhealthy nodes: web, db",
     "  replace nodes that stay unhealthy: web",
-    "  reboot hung hosts that hold local data: db",
+    "  reboot hung hosts that hold local data: web",
     "  scale groups with their jobs: web",
     "  replace old machines: web",
     "For a trial that changes no node, set mode: observe.",

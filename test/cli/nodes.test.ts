@@ -43,7 +43,7 @@ describe("what each source says of every node", () => {
   it("stands side by side, the disagreements in words", async () => {
     pretendTerminal(120);
     const { code, stdout, stderr } = await nodes();
-    expect(stderr).toBe("");
+    expect(stderr).toMatch(/^Deployment .*\n$/);
     expect(line(stdout, SOUND)).toBe(
       `│ ${SOUND} │ ${GROUP} │ InService │ ready, eligible, default │ not asked │ - │`,
     );

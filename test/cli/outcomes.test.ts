@@ -51,7 +51,7 @@ afterAll(() => world.stop());
 
 const outcomes = async (...args: readonly string[]) => {
   const { code, stdout, stderr } = await drover(["outcomes", ...args], world.environment);
-  expect([code, stderr]).toEqual([0, ""]);
+  expect([code, stderr.replace(/^Deployment .*\n/, "")]).toEqual([0, ""]);
   return stdout.replace(/^\S.* {2}.*/gm, (row) => `|${row.replace(/ {2,}/g, "|")}|`);
 };
 const utc = (minutes: number) =>

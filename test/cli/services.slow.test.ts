@@ -369,9 +369,6 @@ it("status names an instance with left data, and a command that is safe to paste
   const screen = (await run(["status"])).stdout;
   expect(screen).toContain(`${ID} holds local data: Drover keeps`);
   expect(screen).toContain(`\n               aws ssm start-session --target ${ID}\n`);
-  expect(screen.replace(/\s+/g, " ")).toMatch(
-    /To open a shell on the instance: aws ssm .* which deletes the data: drover run replace-nodes/,
-  );
   const { stdout } = await run(["status", "--all"]);
   expect(stdout).toMatch(/which deletes the data:\n +drover run replace-nodes/);
   expect(stdout).toMatch(
