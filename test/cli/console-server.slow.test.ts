@@ -76,7 +76,7 @@ describe("the console's server", () => {
     await expect(openConsole({ config }, stack.environment)).rejects.toThrow(error);
   });
 
-  it("does not act when it can't tell whose credentials it has", async () => {
+  it("refuses --act when STS can't identify the caller", async () => {
     vi.stubEnv("AWS_ENDPOINT_URL_STS", "http://127.0.0.1:1");
     await expect(openConsole({ act: true }, stack.environment)).rejects.toThrow("without --act");
   });

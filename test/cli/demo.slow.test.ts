@@ -152,7 +152,7 @@ describe("its judgement", () => {
     expect(judge).toThrow(/^i-\w+: ended while these tasks ran: \w+\.g\[\d\]$/);
   });
 
-  it("tells no secret on the way", () => {
+  it("prints no secret in the narration", () => {
     const { aws, consul, vault, nomad } = stack.cluster;
     const secrets = [
       ...consul.tokens().map(({ secretId }) => secretId),
@@ -199,7 +199,7 @@ describe("the demo's judgement on a rotation", () => {
     expect(accessorsOf(vault.liveTokens())).toEqual([root, made]);
   });
 
-  it("takes from Drover's journal what nobody else tells", () => {
+  it("reads from Drover's journal the steps that no other source reports", () => {
     const subject = createNarrator().narrator.follow({
       id: RotationName.parse("nomad-vault-token"),
       expected: ["new one tested", "new one seen in use", "grace period", "old one revoked"],
@@ -230,7 +230,7 @@ function setUp() {
   return { narrator, add, printed };
 }
 
-it("prints in the order in which things happened, whoever was heard first", () => {
+it("prints lines in the order of their timestamps, not of their arrival", () => {
   const { narrator, add, printed } = setUp();
   add(2, "second");
   add(1, "first");
@@ -265,7 +265,7 @@ it("following ends with the line that says the work is finished", () => {
   expect(isOver([])).toBe(false);
 });
 
-it("following goes on when the instance is in work again", () => {
+it("following a journal continues when a new operation starts on the instance", () => {
   expect(isOver(lines("finished", undefined))).toBe(false);
   expect(isOver(lines("finished", undefined, "finished"))).toBe(true);
 });

@@ -22,7 +22,7 @@ afterAll(() => stack.stop());
 const run = (...command: Parameters<typeof drover>[0]) => drover(command, stack.environment);
 
 describe("a scale-in on the local stack, seen through the CLI", () => {
-  it("begins with nothing in work", async () => {
+  it("shows no operation in progress before the scale-in", async () => {
     expect((await run("status", "--all")).stdout).toBe("No node operation is in progress.\n");
     expect((await run("status", "--json")).stdout).toBe("[]\n");
   });

@@ -42,7 +42,7 @@ outsideGate(() => {
   });
 });
 
-it("status tells a removed deployment from a paused one", async () => {
+it("status distinguishes a removed deployment from a paused deployment", async () => {
   const { run, put, sweep, templates } = await deployment();
   await Promise.all([sweep(), put({ ...CONTROL_ITEM, mode: "pause" })]);
   expect((await run("status")).stdout).toContain("PAUSED");

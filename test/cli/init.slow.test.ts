@@ -55,7 +55,7 @@ it.each([
   expect(() => readFileSync(output())).toThrow("ENOENT");
 });
 
-it("creates nothing unless it is told to, and prints the commands for it", async () => {
+it("creates no lifecycle hook by default, and prints the commands that create the hooks", async () => {
   const { code, stdout } = await run("init", "--output", output(), "--group", GROUP);
   expect(code).toBe(0);
   expect(stdout).toContain("Nothing was created");

@@ -145,7 +145,7 @@ describe("what is listed", () => {
     expect(listed(sources({ ...heard, nomad: down }), { onlyDisagreements: true })).toEqual([ID]);
   });
 
-  it("not what is over and gone, but what is in work", () => {
+  it("an instance that is gone is listed only while its operation is in progress", () => {
     expect(listed(sources({ records: [record("drained")] }))).toEqual([]);
     expect(listed(sources({ records: [record()] }))).toEqual([ID]);
   });

@@ -65,7 +65,7 @@ describe("an event about a node outside Auto Scaling", () => {
     expect(onBus).toHaveLength(2);
   });
 
-  it("goes out unchecked when told to, and plain", async () => {
+  it("is sent as a plain event, without validation, with --no-check", async () => {
     const args = [SAMPLE, "--no-check", "--set", "detail.address="];
     expect((await putEvent(...args)).code).toBe(0);
     expect(onBus).toMatchObject([{ source: "drover.node", detail: { address: "" } }]);

@@ -99,7 +99,7 @@ describe("rotations in the table", () => {
       });
     });
 
-    it("rehearses one that is under way, too", async () => {
+    it("--dry-run sends its request although the rotation is in progress", async () => {
       const [line = ""] = (await run("rotate", BUSY, "--dry-run", "--json")).split("\n");
       expect(JSON.parse(line)).toMatchObject({ bus: BUS, rotation: BUSY, dryRun: true });
       expect(onBus).toMatchObject([{ detail: { name: BUSY, dryRun: true } }]);
@@ -128,7 +128,7 @@ describe("rotations in the table", () => {
       expect(await following).toContain("drover: not rotated again: the mode is pause");
     });
 
-    it("ends with the lines of a rehearsal", async () => {
+    it("--follow ends after the lines of a dry run", async () => {
       const following = run("rotate", BUSY, "--dry-run", "--follow");
       await expect.poll(() => onBus).toHaveLength(1);
       await write(BUSY, "rehearse", "would", "would have made a new one");
@@ -179,11 +179,11 @@ describe("rotations in the table", () => {
     });
   });
 
-  it("drover history tells of rotations as of nodes", async () => {
+  it("drover history shows a rotation's journal", async () => {
     expect(await run("history", TOKEN)).toMatch(/mint +\* made a new one, accessor-2/);
   });
 
-  it("drover history tells how a cluster was first started", async () => {
+  it("drover history shows the journal of the cluster's first start", async () => {
     const line = {
       step: "set up Nomad",
       kind: "did",

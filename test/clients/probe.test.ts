@@ -3,7 +3,7 @@ import { createServer } from "node:net";
 import { expect, it } from "vitest";
 import { probeTcp } from "../../core/clients/probe.ts";
 
-it("a probe tells a port that listens from one that does not", async () => {
+it("a TCP probe distinguishes an open port from a refused connection", async () => {
   const server = createServer().listen(0, "127.0.0.1");
   await once(server, "listening");
   const { port } = server.address();

@@ -47,7 +47,7 @@ function broken(name: string, path: string, value: unknown) {
   return event;
 }
 
-describe("what is wrong with an event is told by its field", () => {
+describe("the error for an invalid event names the field", () => {
   const metric = "configuration.metrics.0.metricStat.metric";
   const cases = [
     ["spot-interruption-terminate", "instance-id", undefined],

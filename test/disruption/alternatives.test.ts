@@ -19,11 +19,14 @@ it.each([
   [where(ZONE, "us-east-1a"), /= us-east-1a, and the nodes have eu-central-1a;/],
   [{ hostVolume: "data" }, /^it asks for host volume data, and the nodes have none;/],
   [{ nodePool: "batch" }, /joins node pool batch; they join default$/],
-])("a job with %j is told what the cluster has instead", async (job, detail) => {
-  expect(await detailOf(job)).toMatch(detail);
-});
+])(
+  "the explanation for a job with %j names what the cluster offers instead",
+  async (job, detail) => {
+    expect(await detailOf(job)).toMatch(detail);
+  },
+);
 
-it("a job that only lacks capacity is told nothing of the kind", async () => {
+it("the explanation for a job that only lacks capacity names the exhausted resource", async () => {
   expect(await detailOf({ memoryMb: 1e6 })).toMatch(/^group .*not enough memory/);
 });
 

@@ -7,7 +7,7 @@ import { expectQueuesEmpty } from "../helpers/expect-drained.ts";
 import { Launches } from "../helpers/launches.ts";
 import { GROUP, Scenario } from "../helpers/scenario.ts";
 
-it("cleans up after an instance that somebody ends by hand, though no hook ever told of it", async () => {
+it("cleans up after an instance that is terminated by hand in a group without a lifecycle hook", async () => {
   const scenario = await Scenario.atWork({ group: { hooks: [] } });
   scenario.cluster.aws.ec2.terminate(scenario.first);
   await scenario.finished();
@@ -89,7 +89,7 @@ describe("a retirement that AWS Health announces", () => {
     expectQueuesEmpty(scenario);
   });
 
-  it("that names no instance is told, and nothing more", async () => {
+  it("that names no instance is reported as a finding, and starts no operation", async () => {
     const scenario = await Scenario.atWork();
     scenario.cluster.aws.health.announce({
       code: "AWS_EC2_INSTANCE_RETIREMENT_SCHEDULED",
@@ -165,7 +165,7 @@ async function scheduled(startsInSeconds: number, patienceSeconds = 21_600) {
   return { scenario, tell };
 }
 
-describe("a scheduled change that is under way when Drover hears of it", () => {
+describe("a scheduled change that has already started when its event arrives", () => {
   it("has its node drained without force, and replaced", async () => {
     const { scenario, tell } = await scheduled(-300);
     tell();
@@ -215,7 +215,7 @@ it.each(["replace", "drain"] as const)(
   },
 );
 
-it("leaves a node at work when its reason lapses while it waits for its turn", async () => {
+it("leaves a node in service when the reason lapses while the drain waits for its turn", async () => {
   const scenario = await Scenario.atWork({ group: { instances: 3 } });
   const { aws, nomad } = scenario.cluster;
   nomad.registerJob({ id: "only", count: 1 });

@@ -12,26 +12,26 @@ const DISK = { migrate: true, sticky: true, copySeconds: 120 };
 describe("a voluntary drain does not begin", () => {
   it.each([
     [
-      "without room",
+      "without free capacity",
       { count: 6, memoryMb: HALF_A_NODE },
       () => {},
       "shop (group g) has no capacity on other nodes for 2 allocations: not enough memory",
     ],
     ["when its port is taken", { count: 3, staticPort: 80 }, () => {}, "port 80 is taken"],
     [
-      "when the other copy has begun to fail its checks",
+      "when the other replica has begun to fail its checks",
       {},
       (nomad) => nomad.setFailing(nomad.serving("shop")[1]),
       "last healthy allocation of a service runs here: shop",
     ],
     [
-      "when the other copy is a canary",
+      "when the other replica is a canary",
       { count: 1 },
       (nomad) => nomad.registerJob({ ...PAIR, count: 1, image: "2", canaries: 1 }),
       "last healthy allocation of a service runs here: shop",
     ],
     [
-      "while a copy is starting",
+      "while a replica is starting",
       { count: 2 },
       (nomad) => nomad.registerJob({ ...PAIR, count: 3, updateMinHealthySeconds: 200 }),
       "shop (group g) lacks healthy replicas",
@@ -50,7 +50,7 @@ describe("a voluntary drain does not begin", () => {
     expect(world.node()).toMatchObject({ eligible: true, lastDrain: null });
   });
 
-  it("when Nomad would stop both copies of a node at once", async () => {
+  it("when Nomad would stop both replicas on a node at once", async () => {
     const world = await Services.packed({ ...PAIR, migrate: { maxParallel: 2 } });
     world.askFor("Drain");
     await world.clock.advance(60);
@@ -76,7 +76,7 @@ describe("a voluntary drain does not begin", () => {
 });
 
 describe("a voluntary drain", () => {
-  it("moves two copies of one node in turn, and is done when both serve again", async () => {
+  it("moves two replicas off a node in turn, and finishes when both serve again", async () => {
     const world = await Services.packed({ ...PAIR, warmUpSeconds: 15 });
     const fewest = world.watch("shop");
     expect(await world.ended(world.askFor("Drain"))).toMatchObject({ outcome: "done" });
@@ -93,7 +93,7 @@ describe("a voluntary drain", () => {
     expect(world.cluster.aws.ec2.get(world.first).state).toBe("terminated");
   });
 
-  it("does not count on room that another drain is going to take", async () => {
+  it("does not count on capacity that another drain is about to use", async () => {
     const options = { group: { instances: 4 }, policies: { budget: { pool: 2, zone: 2 } } };
     const world = await Services.atWork(options, { ...PAIR, count: 3, memoryMb: 35_000 });
     const nodes = world.hostsOf("shop").slice(0, 2);
@@ -102,7 +102,7 @@ describe("a voluntary drain", () => {
     expect(nodes.filter((id) => world.node(id).lastDrain)).toHaveLength(1);
   });
 
-  it("keeps the instance when a successor was placed too late to get its disk", async () => {
+  it("keeps the instance when a replacement allocation was placed too late to migrate the disk", async () => {
     const world = await Services.atWork({}, { ...PAIR, disk: DISK });
     const run = world.askFor("Replace");
     await world.until(() => world.node().drain !== null);
@@ -112,7 +112,7 @@ describe("a voluntary drain", () => {
     expect((await world.ended(run)).why).toMatch(/held-off.*disk was not copied: shop/);
   });
 
-  it("is cancelled when somebody else has taken the room", async () => {
+  it("is cancelled when another job has taken the free capacity", async () => {
     const world = await Services.packed(PAIR);
     const fewest = world.watch("shop");
     const run = world.askFor("Replace");
@@ -127,7 +127,7 @@ describe("a voluntary drain", () => {
     expect(world.node()).toMatchObject({ eligible: true, drain: null });
   });
 
-  it("is cancelled before Nomad takes an unhealthy successor as the signal to go on", async () => {
+  it("is cancelled before an unhealthy replacement makes Nomad stop the next replica", async () => {
     const world = await Services.packed(PAIR);
     const fewest = world.watch("shop");
     world.failNewCopies();
@@ -149,7 +149,7 @@ describe("a voluntary drain", () => {
     expect(world.cluster.killed).toEqual([]);
   });
 
-  it("that is forced before a retirement waits for a cordoned node that has room for a disk", async () => {
+  it("that is forced before a retirement waits for a cordoned node with capacity for a migrating disk", async () => {
     const world = await Services.atWork({ group: { instances: 2 } }, { id: "shop", disk: DISK });
     const other = world.node(world.instances[1]);
     world.nomad.writes.setEligibility(other, false);
@@ -225,7 +225,7 @@ describe("a voluntary drain", () => {
     expect(world.node().eligible).toBe(true);
   });
 
-  it("does not say that a node gets work again which somebody else keeps ineligible", async () => {
+  it("leaves the node ineligible at its end if somebody else had cordoned the node", async () => {
     const world = await Services.atWork({ drain: FEW_LOOKS }, LONG_BATCH);
     world.nomad.writes.setEligibility(world.node(), false);
     world.askFor("Drain", { for: "10m" });
@@ -245,7 +245,7 @@ describe("a voluntary drain", () => {
   });
 
   it.each([0, 1])(
-    "is not blocked for ever by a job whose copy %i was broken before",
+    "is not blocked for ever by a job whose replica %i was already failing",
     async (index) => {
       const world = await Services.atWork({}, { ...PAIR, count: 3 });
       world.nomad.setFailing(world.nomad.serving("shop")[index]);
@@ -312,7 +312,7 @@ describe("a scale-in", () => {
     expect((await world.record()).finished.why).toContain(why);
   });
 
-  it("names a disk whose successor was lost while it fetched it", async () => {
+  it("reports a disk whose replacement allocation was lost during the migration", async () => {
     const world = await Services.atWork({}, { id: "shop", disk: DISK });
     const [first] = world.running();
     world.scaleIn();
@@ -334,7 +334,7 @@ describe("a scale-in", () => {
     expect(world.nomad.disksLeftBehind()).toEqual([]);
   });
 
-  it("waits for a cordoned node that has room for a migrating disk", async () => {
+  it("waits for a cordoned node that has capacity for a migrating disk", async () => {
     const world = await Services.atWork({ group: { instances: 2 } }, { id: "shop", disk: DISK });
     const other = world.node(world.instances[1]);
     world.nomad.writes.setEligibility(other, false);
@@ -343,7 +343,7 @@ describe("a scale-in", () => {
     expect(await world.finished()).toBe("drained");
   });
 
-  it("waits for the instance that brings room for a migrating disk", async () => {
+  it("waits for a new instance that adds capacity for a migrating disk", async () => {
     const world = await Services.atWork({ group: { instances: 1 } }, { id: "shop", disk: DISK });
     world.cluster.aws.autoScaling.terminateInstance(world.first, false);
     await world.clock.advance(100);

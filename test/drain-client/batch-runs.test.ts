@@ -125,7 +125,7 @@ it.each<[string, Partial<JobInput>]>([
   ["forbids rescheduling", { reschedule: { attempts: 0 } }],
   ["forbids replacement", { disconnect: { lostAfterSeconds: 600, replace: false } }],
   ["is sysbatch", { type: "sysbatch" }],
-])("a job that %s is left to Nomad, and its owner is told", async (_, job) => {
+])("a job that %s is left to Nomad, and its owner is notified", async (_, job) => {
   const { scenario, nomad } = await withBuild({}, job);
   nomad.stopAllocation = () => expect.fail("Drover has stopped it");
   scenario.scaleIn();
@@ -196,7 +196,7 @@ describe.each([
     expect(await loseRun()).toEqual({ reruns: 1, isTold: false });
   });
 
-  it("and the owner is told of a run that Drover could not stop", async () => {
+  it("and the owner is notified of a run that Drover could not stop", async () => {
     const denied = failing("nomad.stopAllocation", "denied");
     expect(await loseRun(denied)).toEqual({ reruns: 0, isTold: true });
   });
@@ -222,7 +222,7 @@ describe("without free capacity", () => {
     expect(scenario.hostsOf("build")).toHaveLength(reruns);
   });
 
-  it("the owner is told if Nomad drops the queued replacement 3 s after the run's end", async () => {
+  it("the owner is notified if Nomad drops the queued replacement 3 s after the run's end", async () => {
     const { scenario, nomad, run, setOthersEligible } = await withBuild();
     setOthersEligible(false);
     scenario.scaleIn();
@@ -233,7 +233,7 @@ describe("without free capacity", () => {
     await expectBatchStopped(scenario);
   });
 
-  it("the owner is told if the run has not ended at the deadline", async () => {
+  it("the owner is notified if the run has not ended at the deadline", async () => {
     const { scenario, setOthersEligible } = await withBuild(
       { drain: AT_ONCE },
       { shutdownDelaySeconds: 60 },
@@ -253,14 +253,14 @@ describe("without free capacity", () => {
     expect(await scenario.finished()).toBe("drained");
   });
 
-  it("the owner is told if the queue can't be read", async () => {
+  it("the owner is notified if the queue can't be read", async () => {
     const { scenario, setOthersEligible } = await withBuild(failing("nomad.reruns", "unavailable"));
     setOthersEligible(false);
     scenario.scaleIn();
     await expectBatchStopped(scenario);
   });
 
-  it("the owner is told of a run that has ended before Nomad accepted the drain", async () => {
+  it("the owner is notified of a run that has ended before Nomad accepted the drain", async () => {
     const options = { drain: AT_ONCE, ...failing("nomad.drain", "unavailable", 2) };
     const { scenario, nomad, setOthersEligible } = await withBuild(options);
     nomad.state.batchRules = "1.7";

@@ -10,8 +10,8 @@ async function afterItsStop(world, seconds) {
   await world.clock.advance(seconds);
 }
 
-describe("an agent that dies while a successor copies its disk", () => {
-  it("is named in a scale-in, although the successor starts before Nomad misses the agent", async () => {
+describe("an agent that dies while a replacement allocation migrates a disk from its node", () => {
+  it("is reported in a scale-in, although the replacement starts before Nomad marks the node down", async () => {
     const world = await Services.atWork({}, { ...SHOP, disk: DISK });
     world.scaleIn();
     await afterItsStop(world, 20);
@@ -24,18 +24,21 @@ describe("an agent that dies while a successor copies its disk", () => {
   it.each([
     ["a scale-in", (world) => world.scaleIn(), "cut-short"],
     ["a replacement", (world) => world.askFor("Replace"), "held-off"],
-  ])("is named in %s if an operator's drain has begun the copy", async (_how, begin, outcome) => {
-    const world = await Services.atWork({}, { ...SHOP, disk: DISK });
-    const spec = { deadlineNanoseconds: 0, ignoreSystemJobs: false };
-    world.nomad.writes.drain(world.node(), spec, { markEligible: false, meta: null });
-    await afterItsStop(world, 5);
-    world.nomad.writes.setEligibility(world.node(), true);
-    begin(world);
-    await world.clock.advance(30);
-    world.nomad.stopAgent(world.node().id);
-    expect(await world.finished()).toBe(outcome);
-    expect((await world.record()).finished.why).toContain("disk was not copied: shop");
-  });
+  ])(
+    "is reported in %s if an operator's drain started the disk migration",
+    async (_how, begin, outcome) => {
+      const world = await Services.atWork({}, { ...SHOP, disk: DISK });
+      const spec = { deadlineNanoseconds: 0, ignoreSystemJobs: false };
+      world.nomad.writes.drain(world.node(), spec, { markEligible: false, meta: null });
+      await afterItsStop(world, 5);
+      world.nomad.writes.setEligibility(world.node(), true);
+      begin(world);
+      await world.clock.advance(30);
+      world.nomad.stopAgent(world.node().id);
+      expect(await world.finished()).toBe(outcome);
+      expect((await world.record()).finished.why).toContain("disk was not copied: shop");
+    },
+  );
 
   it.each([
     ["comes back", 5],
@@ -71,7 +74,7 @@ it("a node that dies before its tasks have stopped is replaced, whatever ran on 
   expect((await world.record()).finished.why).toContain("disk was not copied: shop");
 });
 
-it("an agent that lives but tells no stats delays the end by two minutes", async () => {
+it("a live agent that reports no disk stats delays the termination by two minutes", async () => {
   const ports = (all) => ({ ...all, nomad: { ...all.nomad, disk: async () => undefined } });
   const world = await Services.atWork({ ports }, { ...SHOP, disk: DISK });
   world.scaleIn();
@@ -81,7 +84,7 @@ it("an agent that lives but tells no stats delays the end by two minutes", async
   expect(heldSeconds - DISK.copySeconds).toBeLessThan(130);
 });
 
-it("an agent that dies after the copy is not blamed for the disk", async () => {
+it("an agent that dies after the disk migration is not blamed for a lost disk", async () => {
   const slow = { id: "slow", count: 3, stopTakesSeconds: 100, killTimeoutSeconds: 120 };
   const world = await Services.atWork({}, { ...SHOP, disk: { ...DISK, copySeconds: 5 } }, slow);
   world.scaleIn();

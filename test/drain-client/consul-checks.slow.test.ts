@@ -63,7 +63,7 @@ it.each([
     BLOCKED,
   ],
   ["is not registered", () => {}, /can't tell whether shop \(group g\) still passes its checks/],
-])("a drain asks Consul about the other copy, which %s", async (_name, prepare, said) => {
+])("a drain asks Consul about the other replica, which %s", async (_name, prepare, said) => {
   const pair = await pairInConsul();
   prepare(pair);
   const run = pair.world.askFor("Drain", { dryRun: true });

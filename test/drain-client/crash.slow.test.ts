@@ -84,7 +84,7 @@ async function interruptAtAnyCall(
 }
 
 it.each(["before", "after"] as const)(
-  "is one drain when another copy of the event is worked on %s any step of a pass",
+  "drains once when a duplicate of the event is processed %s any step of a pass",
   (when) =>
     interruptAtAnyCall(when, (ports) => {
       const scenario = new Scenario({ ports, drain: FEW_LOOKS });

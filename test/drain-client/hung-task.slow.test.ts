@@ -65,7 +65,7 @@ describe("a task that does not stop", () => {
 
 it.each([
   ["a default task", {}, {}, "ready", true],
-  ["a task that was not told to stop", { DesiredStatus: "run" }, {}, "ready", false],
+  ["a task that Nomad has not marked to stop", { DesiredStatus: "run" }, {}, "ready", false],
   ["a task that has stopped", { ClientStatus: "complete" }, {}, "ready", false],
   ["a task with a long kill timeout", {}, { KillTimeout: 500e9 }, "ready", false],
   ["a poststop task", {}, { Lifecycle: { Hook: "poststop" } }, "ready", false],

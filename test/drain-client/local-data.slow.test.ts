@@ -19,7 +19,7 @@ describe.each([
     expect(world.node()).toMatchObject({ eligible: true, lastDrain: null });
   });
 
-  it("blocks although the copy has failed", async () => {
+  it("blocks although the allocation has failed", async () => {
     const world = await Services.atWork(VOLUMES, job);
     world.running()[0].clientStatus = "failed";
     const moves = await world.moves(world.askFor("Replace", { dryRun: true }));
@@ -56,7 +56,7 @@ describe.each([
     expect((await world.record()).finished.why).toContain("disk was not copied: shop");
   });
 
-  it("blocks although the copy got a replacement while its node was disconnected", async () => {
+  it("blocks although the allocation was replaced while its node was disconnected", async () => {
     const world = await Services.atWork(VOLUMES, job);
     world.running()[0].nextId = "00000000-0000-4000-8000-00000000beef";
     const moves = await world.moves(world.askFor("Replace", { dryRun: true }));

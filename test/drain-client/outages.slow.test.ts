@@ -395,7 +395,7 @@ it.each([
   ["when its drain is to begin", false, undefined],
   ["in the middle of its drain, by servers whose clock is two minutes slow,", true, slowNomad],
 ])(
-  "a client silent for half a minute %s gets the time to stop its tasks",
+  "a client that is disconnected for half a minute %s gets the time to stop its tasks",
   async (_, isFirst, ports) => {
     const scenario = await Scenario.atWork(
       {

@@ -175,7 +175,7 @@ describe("a client that deletes ended allocations at once", () => {
     return world;
   }
 
-  it("is not drained by choice while it has a migrating disk", async () => {
+  it("is not drained voluntarily while it has a migrating disk", async () => {
     const world = await full();
     const run = world.askFor("Replace");
     await world.clock.advance(300);

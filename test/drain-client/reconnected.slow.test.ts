@@ -26,7 +26,7 @@ async function stopWithoutPlace(world) {
   await world.until(() => world.running().length === 0);
 }
 
-describe("a copy that has reconnected", () => {
+describe("an allocation that has reconnected", () => {
   it("moves with its disk", async () => {
     const world = await reconnected(WITH_DISK);
     const [copy] = world.running();
@@ -35,7 +35,7 @@ describe("a copy that has reconnected", () => {
     expect(world.nomad.disksLeftBehind()).not.toContain(copy);
   });
 
-  it("keeps its instance when the successor was placed too late to get the disk", async () => {
+  it("keeps its instance when the replacement was placed too late to migrate the disk", async () => {
     const world = await reconnected(WITH_DISK);
     const run = world.askFor("Replace");
     await stopWithoutPlace(world);
@@ -59,7 +59,7 @@ describe("a copy that has reconnected", () => {
     expect(crashes.deaths).toBe(1);
   });
 
-  it("cancels a voluntary drain that finds no place for it", async () => {
+  it("cancels a voluntary drain if Nomad can't place the replacement", async () => {
     const world = await reconnected(PAIR);
     const run = world.askFor("Replace");
     await stopWithoutPlace(world);
@@ -69,7 +69,7 @@ describe("a copy that has reconnected", () => {
   it.each([
     ["could not be placed: shop", PAIR],
     ["disk was not copied: shop", WITH_DISK],
-  ])("is named after a scale-in without room: %s", async (harm, job) => {
+  ])("is reported after a scale-in without free capacity: %s", async (harm, job) => {
     const world = await reconnected(job);
     for (const id of world.instances.slice(1))
       world.nomad.writes.setEligibility(world.node(id), false);
@@ -81,7 +81,7 @@ describe("a copy that has reconnected", () => {
 
 describe("a node that is out of reach", () => {
   it.each([{ disk: { migrate: true, sticky: true } }, { disk: { sticky: true } }])(
-    "is not drained by choice while a copy may come back with its data: %j",
+    "is not drained voluntarily while an allocation may reconnect with its data: %j",
     async (job) => {
       const world = await Services.atWork({}, { ...PAIR, ...job });
       world.nomad.stopAgent(world.node().id);

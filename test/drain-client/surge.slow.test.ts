@@ -39,7 +39,7 @@ async function withWorker() {
   return { world: await Services.atWork({ ports }, SHOP), worker };
 }
 
-describe("a service with one copy that opts in", () => {
+describe("a service with one replica that opts in to a surge", () => {
   it("moves without a gap, wherever the function dies", () =>
     crashAtAnyCall(async ({ ports, invoke }) => {
       const world = await Services.atWork({ ports, invoke, drain: FEW_LOOKS }, SHOP);
@@ -56,7 +56,7 @@ describe("a service with one copy that opts in", () => {
     expect([fewest(), world.nomad.job("shop").count]).toEqual([1, 1]);
   });
 
-  it("is named after a scale-in in which the second copy never worked", async () => {
+  it("is reported after a scale-in in which the second replica never became healthy", async () => {
     const world = await Services.atWork({ drain: FEW_LOOKS }, SHOP);
     world.failNewCopies();
     world.scaleIn();
@@ -115,14 +115,14 @@ describe("a service with one copy that opts in", () => {
     expect(world.node()).toMatchObject({ eligible: true, lastDrain: null });
   });
 
-  it("stays where it is when the second copy never works", async () => {
+  it("stays on its node when the second replica never becomes healthy", async () => {
     const { world, fewest, run } = await raised();
     world.failNewCopies();
     expect((await world.ended(run)).why).toContain("second replica of shop is not healthy");
     expect([fewest(), world.nomad.job("shop").count]).toEqual([1, 1]);
   });
 
-  it("keeps the second copy when the moved one never works", async () => {
+  it("keeps the second replica when the migrated replica never becomes healthy", async () => {
     const { world, fewest, run } = await raised();
     await world.until(() => world.node().drain !== null);
     world.failNewCopies();
@@ -130,7 +130,7 @@ describe("a service with one copy that opts in", () => {
     expect(fewest()).toBe(1);
   });
 
-  it("keeps its second copy from another drain while the first drain needs it", async () => {
+  it("blocks another drain of its second replica while the first drain needs that replica", async () => {
     const budget = { pool: "100%", zone: "100%" };
     const world = await Services.atWork({ policies: { budget } }, SHOP);
     world.askFor("Drain");
@@ -141,7 +141,7 @@ describe("a service with one copy that opts in", () => {
     );
   });
 
-  it("keeps a second copy that has failed, too: it may recover as the only one", async () => {
+  it("also blocks another drain of a failed second replica, which may recover as the only replica", async () => {
     const budget = { pool: "100%", zone: "100%" };
     const world = await Services.atWork({ policies: { budget } }, SHOP);
     world.failNewCopies();

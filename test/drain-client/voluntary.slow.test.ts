@@ -211,7 +211,7 @@ describe("replacements and what stands in their way", () => {
     expect(paused.cluster.killed).toEqual([]);
   });
 
-  it("is given up, and the node gets work again, when Nomad no longer hears the node", async () => {
+  it("is abandoned when the node disconnects from Nomad, and the node is eligible again after it reconnects", async () => {
     const { nomad } = scenario.cluster;
     nomad.registerJob({ ...SLOW, disconnect: { lostAfterSeconds: HOUR } });
     await scenario.clock.advance(10);
@@ -334,7 +334,7 @@ describe("a recommendation and a scheduled change of one node", () => {
   });
 });
 
-describe("a scheduled change of which is heard at the last moment", () => {
+describe("a scheduled change whose event arrives at the last moment", () => {
   it.each([
     ["ignore", "ignored", true],
     ["cordon", "cordoned", false],
@@ -357,7 +357,7 @@ describe("a scheduled change of which is heard at the last moment", () => {
   });
 });
 
-it("an outage that keeps a node from being replaced by choice raises an alarm", async () => {
+it("an outage that blocks a node's voluntary replacement raises an alarm", async () => {
   const { scenario, recommend, expectAtWork } = await running({ rebalance: "replace" });
   const { servers } = scenario.cluster.nomad;
   for (const { name } of servers.all.slice(1)) servers.setHealthy(name, false);
@@ -400,7 +400,7 @@ it("replaces an instance that is drained within its health check grace period wh
   expect(told).toHaveLength(1);
 });
 
-it("does not tell Auto Scaling again what would end an instance without a successor", async () => {
+it("does not repeat a request to Auto Scaling that would terminate an instance without a replacement", async () => {
   const { scenario, id } = await launched();
   await scenario.until(() => scenario.node(id)?.lastDrain?.status === "complete", 300);
   await scenario.clock.advance(60);

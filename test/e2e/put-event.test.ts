@@ -113,7 +113,7 @@ describe("events that no function understands", () => {
     await world?.stop();
   });
 
-  it("each, put all the same, is one dead letter of the function that has to tell of it", async () => {
+  it("each event, sent with --no-check, becomes one dead letter of the function that must report the event", async () => {
     for (const { sample, set } of CASES) {
       expect(await put(sample, [...set], "--no-check")).toMatchObject({ code: 0, stderr: "" });
     }

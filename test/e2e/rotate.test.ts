@@ -340,7 +340,7 @@ describe("a Vault token that Secrets Manager has rotated", () => {
     await expectUnwritten(ROTATION, secrets);
   });
 
-  it("rehearses it for an operator, and changes nothing", async () => {
+  it("shows an operator a dry run, and changes nothing", async () => {
     const before = await secretText(ROTATED_SECRET);
     const { code, stdout } = await drover(["rotate", ROTATION, "--dry-run", "--follow"]);
     expect(code).toBe(0);

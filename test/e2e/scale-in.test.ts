@@ -17,7 +17,7 @@ describe("an instance that leaves while Nomad is in trouble", () => {
 
   afterAll(() => world?.stop());
 
-  it("tells what is wrong with Nomad and how to put it right, and then goes on", async () => {
+  it("reports Nomad's errors with their fixes, and finishes the drain once Nomad answers", async () => {
     await expect.poll(() => world.cluster.running(LEAVING)).toHaveLength(1);
 
     const bringBack = await world.cutNomadOff();
@@ -64,7 +64,7 @@ describe("an instance that a scale-in takes", () => {
 
   afterAll(() => world?.stop());
 
-  it("empties a node before its instance ends, and tells so", async () => {
+  it("drains the node before its instance terminates, and reports the drain", async () => {
     const { cluster, witness } = world;
     const nodeId = cluster.nodeId(LEAVING);
     await expect.poll(() => cluster.running(LEAVING).length).toBe(2);
@@ -190,7 +190,7 @@ describe("an instance at a hook whose event got lost", () => {
 
   afterAll(() => world?.stop());
 
-  it("finds a hook of which no event has told, and everything takes its course", async () => {
+  it("the sweep finds the waiting hook, and the drain completes as usual", async () => {
     const { cluster, witness } = world;
     await expect.poll(() => cluster.running(LEAVING).length).toBe(1);
 

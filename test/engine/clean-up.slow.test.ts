@@ -92,7 +92,7 @@ describe("a node that is gone", () => {
     await scenario.until(() => scenario.traces(id).length === 0, 600);
   });
 
-  it("is told from the node that has its host's name by now", async () => {
+  it("is distinguished from a newer Consul node with the same host name", async () => {
     const { scenario, id } = await joined({ config: HOST_NAMES });
     const name = (await scenario.record(id))?.consulNode?.name ?? "";
     expect(name).toMatch(/^ip-10-/);
@@ -110,7 +110,7 @@ describe("a node that is gone", () => {
     );
   });
 
-  it("is found in Consul by its host's name, which EC2 does not tell any more", async () => {
+  it("is found in Consul by its host name, which EC2 no longer reports", async () => {
     const failure = (number: number) =>
       number === 2 ? ({ kind: "consul-critical" } as const) : undefined;
     const scenario = new Launches({

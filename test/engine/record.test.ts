@@ -71,11 +71,11 @@ describe("a terminate event", () => {
   it.each([
     ["the event's own time", "2026-01-01T00:00:00Z", 600],
     ["its arrival when it is dated in the future", "2027-01-01T00:00:00Z", 610],
-  ])("has the group's policy counted from %s", (_, time, deadline) => {
+  ])("gets its deadline from the group's drain timeout, counted from %s", (_, time, deadline) => {
     expect(heard("drover-terminate", time).deadlineAt).toEqual(at(deadline));
   });
 
-  it("of another tool's hook tells that the instance leaves, and not to complete it", () => {
+  it("of another tool's hook records that the instance is leaving, but gives Drover no hook to complete", () => {
     const other = heard("ship-logs", "2026-01-01T00:00:00Z");
     expect(other.hook).toBeUndefined();
     expect(merged("drain-client", undefined, other)).toMatchObject({ group });
@@ -88,7 +88,7 @@ describe("an intent", () => {
     expect(merged("drain-client", DRAINING, told("drain", "t1"))).toBe(DRAINING);
   });
 
-  it("that is new begins anew after finished work, and what belongs to that does not", () => {
+  it("with a new hook token reopens a finished record, and a repeated event does not", () => {
     const finished = { outcome: "drained" as const, why: "", at: at(10) };
     const record: NodeRecord = { ...DRAINING, version: 7, finished };
     expect(mergeIntent(record, told("drain", "t1"), asked("drain-client"))).toBeUndefined();
@@ -97,14 +97,14 @@ describe("an intent", () => {
     expect(anew.finished).toBeUndefined();
   });
 
-  it("of another's end does not inherit how long Drover would have waited", () => {
+  it("of a terminate hook does not inherit the earlier deadline of a waiting replacement", () => {
     const waiting = intent("replace", 1, { deadlineAt: at(30) });
     expect(merged("drain-client", undefined, waiting, told("drain", "t1")).deadlineAt).toEqual(
       at(3_601),
     );
   });
 
-  it("never moves the deadline later, whatever comes in whatever order", () => {
+  it("never postpones the record's deadline, in any order of events", () => {
     const seconds = fc.integer({ min: 0, max: 59 });
     fc.assert(
       fc.property(fc.array(fc.tuple(fc.string(), seconds), { minLength: 1 }), (events) => {
@@ -121,7 +121,7 @@ describe("an intent", () => {
   });
 });
 
-it("follows the live tick and the one it replaced, and no other", () => {
+it("a record accepts its current tick and the previous tick, but no older tick", () => {
   const tick = (id: string) => TickId.parse(id);
   const record = { ...DRAINING, tick: { id: tick("live"), replaced: tick("before"), at: at(10) } };
   const follows = ["live", "before", "older"].map((id) => followsTick(record, tick(id)));
@@ -129,8 +129,8 @@ it("follows the live tick and the one it replaced, and no other", () => {
   expect(followsTick({ version: 1 }, tick("live"))).toBe(false);
 });
 
-describe("a hook that is heard of twice, by its event and by a look", () => {
-  it("is one, in either order, and the second one moves no deadline later", () => {
+describe("a hook that both its event and the sweep report", () => {
+  it("is stored once, in either order, and the second report does not change the deadline", () => {
     const both = [told("drain", "t1"), found("drain")];
     for (const intents of [both, both.toReversed()]) {
       const record = merged("drain-client", undefined, ...intents);
@@ -140,7 +140,7 @@ describe("a hook that is heard of twice, by its event and by a look", () => {
     }
   });
 
-  it("is still one when it is over by then", () => {
+  it("is not stored again after Drover has completed the hook", () => {
     const over = { at: at(20), by: "drover" as const };
     const intents = DRAINING.intents.map((each) => ({
       ...each,
@@ -151,7 +151,7 @@ describe("a hook that is heard of twice, by its event and by a look", () => {
     );
   });
 
-  it("is another one under another name, or with another token", () => {
+  it("is stored separately if the hook's name or token differs", () => {
     const record = merged("drain-client", DRAINING, found("logs"), told("drain", "t2"));
     expect(hooks(record)).toEqual([
       ["drain", "t1"],
@@ -160,7 +160,7 @@ describe("a hook that is heard of twice, by its event and by a look", () => {
     ]);
   });
 
-  it("is left alone if it was left alone before", () => {
+  it("does not reopen a cancelled drain, although a different hook does", () => {
     const finished = { outcome: "cancelled" as const, why: "an operator wants it", at: at(30) };
     const cancelled = { ...DRAINING, finished };
     expect(mergeIntent(cancelled, found("drain"), asked("drain-client"))).toBeUndefined();
@@ -168,7 +168,7 @@ describe("a hook that is heard of twice, by its event and by a look", () => {
   });
 });
 
-it("begins nothing for EC2's last event of an instance that is gone and cleaned up", () => {
+it("EC2's last state change does not reopen the record of an instance that is gone and cleaned up", () => {
   const last = intent("state-change", 1);
   const finished = { outcome: "drained" as const, why: "", at: at(30) };
   const gone = { ...DRAINING, finished, progress: { goneAt: at(29) } };
@@ -176,8 +176,8 @@ it("begins nothing for EC2's last event of an instance that is gone and cleaned 
   expect(merged("drain-client", { ...DRAINING, finished }, last).intents).toEqual([last]);
 });
 
-describe("a node's work in one flow, and intents for another", () => {
-  it("a termination ends a join, and what is known of the node and its smoke job is kept", () => {
+describe("an intent for a different flow than the record's", () => {
+  it("a termination ends a join, and the record keeps the Nomad node id and the smoke job", () => {
     const join = { smokeRun: "smoke/drover-1" };
     const joining = { ...JOINING, version: 3, nomadNodeId, progress: { join } };
     const leaving = merged("drain-client", joining, intent("terminate-hook"));
@@ -186,19 +186,19 @@ describe("a node's work in one flow, and intents for another", () => {
     expect(leaving.progress.join).toEqual(join);
   });
 
-  it("whatever ends the node ends its healing, though the warning has whole seconds", () => {
+  it("a Spot interruption ends healing, even if the warning's timestamp is a second older", () => {
     const healing = { ...merged("heal-node", undefined, intent("unhealthy", 5)), nomadNodeId };
     const warned = merged("drain-client", healing, intent("spot-interruption", 4));
     expect(warned).toMatchObject({ flow: "drain-client", nomadNodeId });
     expect(mergeIntent(warned, intent("unhealthy", 9), asked("heal-node"))).toBeUndefined();
   });
 
-  it("no instance is healed that still joins, and none joins that leaves", () => {
+  it("a joining instance is not healed, and a draining instance does not join", () => {
     expect(mergeIntent(JOINING, intent("unhealthy"), asked("heal-node"))).toBeUndefined();
     expect(mergeIntent(DRAINING, intent("launch-hook"), asked("join-client"))).toBeUndefined();
   });
 
-  it("a late announcement does not bring a node back that was withdrawn after it", () => {
+  it("a delayed announcement does not register a node that has been withdrawn since", () => {
     const finished = { outcome: "deregistered" as const, why: "", at: at(10) };
     const withdrawn = {
       ...merged("register-node", undefined, intent("withdrawn", 9)),
@@ -211,12 +211,12 @@ describe("a node's work in one flow, and intents for another", () => {
   });
 });
 
-describe("what is told again while the work is open", () => {
+describe("a repeated intent during an open operation", () => {
   const alarm = (second: number, change: Partial<Intent> = {}) =>
     intent("unhealthy", second, { found: "alarm status-of-web", ...change });
   const times = Array.from({ length: 500 }, (_, n) => n);
 
-  it("is one intent with the latest news, however often the alarm goes off", () => {
+  it("is merged into one intent with the latest timestamp, however often the alarm fires", () => {
     const record = merged("heal-node", undefined, ...times.map((n) => alarm(n)));
     expect(record.intents).toHaveLength(1);
     expect(record.intents[0]).toMatchObject({ occurredAt: at(499) });
@@ -225,7 +225,7 @@ describe("what is told again while the work is open", () => {
     expect(hasSeen(record, "unhealthy/498")).toBe(true);
   });
 
-  it("is older news when it arrives late", () => {
+  it("does not replace a newer intent when it arrives late", () => {
     const late = merged("heal-node", undefined, alarm(9), alarm(1));
     expect(late.intents.map(({ key }) => key)).toEqual(["unhealthy/9"]);
     expect(hasSeen(late, "unhealthy/1")).toBe(true);
@@ -236,7 +236,7 @@ describe("what is told again while the work is open", () => {
     expect(record.intents).toMatchObject([{ key: "unhealthy/2", told: true }]);
   });
 
-  it("is something else if it tells something else", () => {
+  it("stays separate if its reason or finding differs", () => {
     const intents = [
       intent("state-change", 1, { found: "EC2 says stopping" }),
       intent("state-change", 2, { found: "EC2 says terminated" }),
@@ -245,7 +245,7 @@ describe("what is told again while the work is open", () => {
     expect(merged("drain-client", undefined, ...intents).intents).toMatchObject(intents);
   });
 
-  it("keeps a record within bounds, and every hook of it", () => {
+  it("never grows the record beyond 40 intents, and never displaces a hook", () => {
     const more = times.map((n) => alarm(n, { found: `found ${n}` }));
     const record = merged("drain-client", DRAINING, ...more);
     expect(record.intents.length).toBeLessThanOrEqual(40);
@@ -256,8 +256,8 @@ describe("what is told again while the work is open", () => {
 
 const CHOICE = ["rebalance", "health", "left-over"] as const;
 
-describe("what is by choice", () => {
-  it.each(CHOICE)("gives no join and no healing up: %s is kept for later, once", (reason) => {
+describe("a voluntary intent", () => {
+  it.each(CHOICE)("interrupts neither a join nor healing: %s is deferred, once", (reason) => {
     for (const record of [JOINING, HEALING]) {
       const kept = mergeIntent(record, intent(reason), asked("drain-client"));
       expect(kept).toMatchObject({ flow: record.flow, intents: record.intents });
@@ -267,14 +267,14 @@ describe("what is by choice", () => {
     }
   });
 
-  it("is not kept if it is to be ignored, and is known all the same", () => {
+  it("is marked as seen, but not deferred, if the policy ignores its reason", () => {
     const ignoring = { ...asked("drain-client"), isIgnored: () => true };
     const kept = mergeIntent(JOINING, intent("rebalance"), ignoring);
     expect(kept?.later).toBeUndefined();
     expect(kept && hasSeen(kept, "rebalance/5")).toBe(true);
   });
 
-  it("replaces no instance that joins, and one that healing has given up", () => {
+  it("to replace an instance is dropped during a join or healing, until healing holds a budget slot", () => {
     const replace = intent("replace");
     expect(mergeIntent(JOINING, replace, asked("drain-client"))).toBeUndefined();
     expect(mergeIntent(HEALING, replace, asked("drain-client"))).toBeUndefined();
@@ -284,20 +284,20 @@ describe("what is by choice", () => {
     });
   });
 
-  it("is kept through a drain that is forced, and dropped when the instance is gone", () => {
+  it("stays deferred during a forced drain", () => {
     const healing = mergeIntent(HEALING, intent("health"), asked("drain-client"));
     const drain = mergeIntent(healing, intent("spot-interruption", 9), asked("drain-client"));
     expect(drain).toMatchObject({ flow: "drain-client", later: [{ reason: "health" }] });
   });
 });
 
-describe("a drain by choice", () => {
+describe("a voluntary drain", () => {
   const waiting = begun("drain-client", "health");
 
   it.each([
     ["join-client", "launch-hook"],
     ["heal-node", "unhealthy"],
-  ] as const)("that has not begun gives way to %s, and is taken up after it", (flow, reason) => {
+  ] as const)("that has not begun yields to %s, and resumes afterwards", (flow, reason) => {
     const record = mergeIntent(waiting, intent(reason), asked(flow));
     expect(record).toMatchObject({ flow, later: waiting.intents });
     if (!record) return;
@@ -315,13 +315,13 @@ describe("a drain by choice", () => {
     expect(resumeDeferredDrain({ ...record, finished }, () => false, asked(flow))).toBeUndefined();
   });
 
-  it("that has begun gives way to nothing", () => {
+  it("that has begun yields to neither healing nor a launch", () => {
     const begunAlready = { ...waiting, progress: { ineligibleAt: at(3) } };
     expect(mergeIntent(begunAlready, intent("unhealthy"), asked("heal-node"))).toBeUndefined();
     expect(mergeIntent(begunAlready, intent("launch-hook"), asked("join-client"))).toBeUndefined();
   });
 
-  it("of a node that was handed over gives way to a launch, and to no healing", () => {
+  it("that healing has handed over yields to a launch, but not to more healing", () => {
     const handedOver = merged("drain-client", GIVEN_UP, intent("replace"));
     expect(mergeIntent(handedOver, intent("unhealthy"), asked("heal-node"))).toBeUndefined();
     const joining = mergeIntent(handedOver, intent("launch-hook"), asked("join-client"));
@@ -329,12 +329,12 @@ describe("a drain by choice", () => {
     expect(joining?.later).toBeUndefined();
   });
 
-  it("does not give way to a launch that was heard of long ago", () => {
+  it("does not yield to a launch event that the record has already seen", () => {
     const heard = { ...waiting, heard: ["launch-hook/5"] };
     expect(mergeIntent(heard, intent("launch-hook"), asked("join-client"))).toBeUndefined();
   });
 
-  it("is about nothing that the policy ignores, nor hurries for it", () => {
+  it("takes neither an intent nor a deadline from an event that the policy ignores", () => {
     const isIgnored = ({ reason }: Intent) => reason === "rebalance";
     const ignoring = { ...asked("drain-client"), isIgnored };
     const both = mergeIntent(waiting, { ...intent("rebalance"), deadlineAt: at(9) }, ignoring);
@@ -356,7 +356,7 @@ describe("an instance that gets a new root volume", () => {
   const both = [...draining.intents, intent("health"), intent("left-over")];
 
   it.each([undefined, { outcome: "root-volume-replaced" as const, why: "", at: at(9) }])(
-    "joins, and what else was wanted is taken up then (finished: %o)",
+    "joins again, and defers its scheduled change until after the join (finished: %o)",
     (finished) => {
       const record = { ...draining, intents: both, ...(finished && { finished }) };
       const joining = mergeIntent(record, intent("new-root-volume"), asked("join-client"));

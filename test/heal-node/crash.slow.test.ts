@@ -24,7 +24,7 @@ it("restarts agents once, whatever single call the function dies after", () =>
     expect(world.metric(METRICS.healReplaced)).toBe(0);
   }));
 
-it("replaces a node once, although the function dies twice until it is told to", async () => {
+it("replaces a node once, although the function crashes twice before the replacement is requested", async () => {
   const call = fc.integer({ min: 1, max: await callsUntilReplaced() });
   await fc.assert(
     fc.asyncProperty(call, call, async (...calls) => {

@@ -56,7 +56,7 @@ it.each([
 );
 
 it.each([
-  ["Consul still hears it", lose("nomad"), {}],
+  ["its Consul agent is still alive", lose("nomad"), {}],
   ["its Nomad client answers", lose("consul"), {}],
   ["EC2 has no complaint", (world, id) => world.stop(id, "nomad", "consul"), {}],
   [

@@ -9,7 +9,7 @@ import type { ModelNode } from "../../local/nomad/state.ts";
 import { HealWorld } from "../helpers/launches.ts";
 import { GROUP } from "../helpers/scenario.ts";
 
-it("restarts a dead Nomad agent, and tells what each source said, what was done and what that wrote", async () => {
+it("restarts a dead Nomad agent, and journals each source's state, the restart and the command's output", async () => {
   const world = new HealWorld();
   await world.kill(world.first, "nomad");
   expect(await world.healed(world.first, 300)).toBe("recovered");
@@ -306,7 +306,7 @@ describe("a node is kept", () => {
     expect(world.restarts()).toEqual([]);
   });
 
-  it("when nothing but its SSM agent is silent, and that is told", async () => {
+  it("when only its SSM agent is disconnected, and the fault is reported", async () => {
     const world = new HealWorld();
     await world.kill(world.first, "ssm");
     expect(await world.healed(world.first, SOFT_TOLERANCE_SECONDS + 60)).toBe("reported");
@@ -383,7 +383,12 @@ const TABLE: readonly Row[] = [
   ["without Consul and SSM", { consul: "none", ssm: "none" }, "healthy", "well"],
   ["its checks are not made yet", { system: "initializing" }, "healthy", "well"],
   ["EC2 has no data", { instance: "insufficient-data" }, "healthy", "well"],
-  ["Nomad has a new leader, and hears it", { hasNewLeader: true }, "healthy", "well"],
+  [
+    "Nomad has a new leader, and reports the node as healthy",
+    { hasNewLeader: true },
+    "healthy",
+    "well",
+  ],
 
   ["Nomad down, SSM online", { nomad: "down" }, "nomad-down", "hard", true],
   ["Nomad down, SSM silent", { nomad: "down", ssm: "silent" }, "nomad-down", "hard"],

@@ -197,7 +197,7 @@ describe("Nomad's servers", () => {
     },
   );
 
-  it("have nothing done by choice while they have no leader", async () => {
+  it("block a node's replacement while they have no leader", async () => {
     const world = new HealWorld(SLOW_HEALTH_CHECK);
     const { nomad, aws } = world.cluster;
     aws.ec2.impair(world.first, "system");
@@ -210,7 +210,7 @@ describe("Nomad's servers", () => {
     await world.replaced();
   });
 
-  it("have nothing done by choice while too few of them are well", async () => {
+  it("block a node's replacement while too few of them are healthy", async () => {
     const world = new HealWorld({ aws: { nomadServers: 3 }, restartHelps: false });
     const { servers } = world.cluster.nomad;
     await world.kill(world.first, "nomad");
@@ -284,7 +284,7 @@ describe("an operator", () => {
     expect(await world.finished(world.first, 120)).toBe("warmed");
   });
 
-  it("hears that a node was not replaced, when something has stood in the way for too long", async () => {
+  it("is notified that a node was not replaced, when the replacement has been blocked for too long", async () => {
     const world = new HealWorld({
       restartHelps: false,
       policies: { events: { patienceSeconds: 900 } },

@@ -170,7 +170,7 @@ describe("no host is rebooted", () => {
     ["while its pool is cut off", cutOffPool],
     ["in observe", turn("observe")],
     ["in a pause", turn("pause")],
-    ["if Systems Manager hears it", ({ machine }) => machine.cut()],
+    ["if its SSM agent is still online", ({ machine }) => machine.cut()],
     [
       "if Systems Manager can't be asked",
       ({ aws, hang }) => {
@@ -200,7 +200,7 @@ describe("no host is rebooted", () => {
       },
     ],
     [
-      "that its owner has been told to repair",
+      "that its owner has been asked to repair",
       ({ machine, clock, hang }) => {
         clock.in(780, hang);
         return machine.cut();
@@ -222,7 +222,7 @@ describe("no host is rebooted", () => {
     expect([pool.isUp(), pool.reboots]).toEqual([true, []]);
   });
 
-  it("if Consul hears it", async () => {
+  it("if its Consul agent is still alive", async () => {
     const { world, clock, id, reboots } = await fromInit();
     await world.killAgent(id, "ssm");
     await world.killAgent(id, "nomad");

@@ -100,7 +100,7 @@ describe.skipIf(missing)("infra/machines/fetch-secret-id.sh", () => {
     expect(read("vault/secret-id")).toBe("secret-two");
   });
 
-  it("tells when somebody was there before, and keeps what it has", async () => {
+  it("reports a wrapping token that somebody else has unwrapped, and keeps the current secret id", async () => {
     const { give, run, read } = machine();
     give(await wrapped("secret-one"));
     await run();

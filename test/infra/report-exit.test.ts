@@ -11,12 +11,15 @@ it.each([
   ["an orderly stop", "exit-code", "812 nomad.service stop running", false],
   ["a restart", "exit-code", "812 nomad.service restart running", false],
   ["a stop that has timed out", "timeout", "812 nomad.service stop running", true],
-])("the console hears of %s: %s, %s", (_what, SERVICE_RESULT, jobs, isWritten) => {
-  const programs = `systemctl() { echo "${jobs}"; }; journalctl() { [ $# = 1 ] || echo "last words"; }`;
-  const { stdout, status } = spawnSync(
-    "bash",
-    ["-c", `${programs}\n${SCRIPT.replace(">/dev/console", "")}`, "report-exit", "nomad"],
-    { env: { PATH: process.env.PATH, SERVICE_RESULT, EXIT_STATUS: "1" }, encoding: "utf8" },
-  );
-  expect([status, /^drover: nomad has ended.*last words/.test(stdout)]).toEqual([0, isWritten]);
-});
+])(
+  "the console shows only an agent's abnormal exit: %s (result %s, systemd jobs: %s)",
+  (_what, SERVICE_RESULT, jobs, isWritten) => {
+    const programs = `systemctl() { echo "${jobs}"; }; journalctl() { [ $# = 1 ] || echo "last words"; }`;
+    const { stdout, status } = spawnSync(
+      "bash",
+      ["-c", `${programs}\n${SCRIPT.replace(">/dev/console", "")}`, "report-exit", "nomad"],
+      { env: { PATH: process.env.PATH, SERVICE_RESULT, EXIT_STATUS: "1" }, encoding: "utf8" },
+    );
+    expect([status, /^drover: nomad has ended.*last words/.test(stdout)]).toEqual([0, isWritten]);
+  },
+);

@@ -192,7 +192,7 @@ it.each([
   ["restart", 60, 22, 0, "systemctl restart nomad"],
   ["start", 5, 22, 0, "systemctl start nomad"],
 ])(
-  "a server told to %s %i s after its boot, where curl ends with %i, exits with %i",
+  "a server that gets the action %s %i s after its boot, where curl exits with %i, exits with %i",
   (action, seconds, curl, status, call) => {
     put("curl", `#!/bin/sh\nexit ${curl}\n`);
     const script = readFileSync(join(REPOSITORY, "infra/restart-agents/retire-server.sh"), "utf8")

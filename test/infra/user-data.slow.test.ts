@@ -50,7 +50,7 @@ describe.skipIf(missing)("the user data, without Vault", () => {
     expect(waiting?.match(/target-lifecycle-state/g)).toHaveLength(3);
   });
 
-  it("looks again for an introduction that is not there yet, and tells in the end why", async () => {
+  it("retries for an introduction that does not exist yet, and prints the reason at the timeout", async () => {
     const machine = new Machine({ nodeName: INSTANCE }, "get-parameter");
     expect(await machine.boot({ patienceSeconds: 0 })).toEqual({
       status: 1,

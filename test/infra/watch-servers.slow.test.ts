@@ -116,7 +116,7 @@ it.each([
   expect(client.rejectedPorts()).toEqual([]);
 });
 
-it("a fenced client returns if most others are cut off too, but not if they are silent", () => {
+it("a fenced client returns if most other clients are cut off too, but not if they do not answer", () => {
   const client = newClient();
   client.checkForAMinute("no yes yes yes");
   client.checkForAMinute("no away away away");

@@ -39,7 +39,7 @@ it.each([
 );
 
 it.each([true, false])(
-  "abandons once, and tells why, whatever single call the function dies after (terminate hooks run: %s)",
+  "abandons the launch once and reports the evidence, whichever call the function crashes after (terminate hooks run: %s)",
   (terminateHooksAfterAbandon) =>
     crashAtAnyCall(async ({ ports, invoke }) => {
       const scenario = new Launches({

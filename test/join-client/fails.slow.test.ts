@@ -78,7 +78,7 @@ it.each([
   expect((await abandonedFor(scenario)).outcome).toBe(outcome);
 });
 
-it("tells why the installation failed, without secrets, however much the console shows after that", async () => {
+it("reports why the installation failed, without secrets, however much console output follows", async () => {
   const scenario = new Launches({ image: firstFails({ kind: "no-nomad" }), join });
   const id = scenario.launchOne();
   await scenario.clock.advance(120);
@@ -94,7 +94,7 @@ it("tells why the installation failed, without secrets, however much the console
   );
 });
 
-it("is not deceived by an agent that Serf hears and whose token is wrong", async () => {
+it("keeps waiting for an agent that is alive in Serf but has an invalid token", async () => {
   const scenario = new Launches({ image: {}, join });
   const id = scenario.launchOne();
   await scenario.until(() => scenario.traces(id).includes("a Consul token"));
@@ -120,7 +120,7 @@ it("waits for a check that recovers in time", async () => {
   expect(await scenario.history(id)).toContain("waits: checks of the Consul node do not pass");
 });
 
-it("revokes what the instance was given before it is let go, and tells what was missing and seen", async () => {
+it("revokes the instance's credentials before its termination, and reports what was missing and what was observed", async () => {
   const scenario = new Launches({ image: firstFails({ kind: "no-nomad" }), join });
   let tracesAtTheEnd: string[] = [];
   const id = scenario.launchOne();

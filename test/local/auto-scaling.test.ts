@@ -81,7 +81,7 @@ describe("a terminate hook", () => {
 });
 
 describe("a group", () => {
-  it("scales in the oldest instance and replaces what it was not told to lose", async () => {
+  it("scales in the oldest instance, and replaces an instance that is terminated without a decrement", async () => {
     const { autoScaling, clock, state } = start({ hooks: [] });
     await clock.advance(10);
     autoScaling.setDesiredCapacity(GROUP, 2);

@@ -299,7 +299,7 @@ describe("drains take the course on the model that they took on a real Nomad", (
   });
 });
 
-describe("a silent client takes the course on the model that it took on a real Nomad", () => {
+describe("a client that misses its heartbeats behaves on the model as on a real Nomad", () => {
   const disconnect = { lostAfterSeconds: 120 };
 
   /** A client with jobs on it and another one that takes over, as in the recordings. */

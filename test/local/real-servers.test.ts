@@ -66,8 +66,8 @@ describe("which servers are real", () => {
   });
 });
 
-describe("what the functions are told of a server", () => {
-  it("holds no secret: these are where the functions look for them", () => {
+describe("the functions' configuration for a server", () => {
+  it("holds no secret: the secrets are stored where the functions read them", () => {
     const tls = {
       ca: PEM,
       serverName: "server.dc1.consul",
@@ -90,7 +90,7 @@ describe("what the functions are told of a server", () => {
     expect(held).toEqual({ certificate: "cert", privateKey: "key" });
   });
 
-  it("is its address alone where there is nothing else", () => {
+  it("is only the address if the server has neither a token nor TLS", () => {
     const server = { address: "http://127.0.0.1:8200", tls: undefined };
     expect(serverConfig("vault", server, new Map())).toEqual({ address: server.address });
   });

@@ -29,7 +29,7 @@ function start() {
 }
 
 describe("a queue", () => {
-  it("hides a message in work, shows it again, and forgets it when deleted", async () => {
+  it("hides an in-flight message until its visibility timeout, and removes a deleted message", async () => {
     const { clock, queue } = start();
     queue.send("a");
     const [first] = queue.receive();
@@ -45,7 +45,7 @@ describe("a queue", () => {
     expect(queue.bodies()).toEqual([]);
   });
 
-  it("delivers a message twice when told to", () => {
+  it("delivers a message twice after duplicateNext()", () => {
     const { queue } = start();
     queue.duplicateNext();
     const id = queue.send("a");

@@ -112,7 +112,7 @@ test("a job with a volume on two nodes is warned of, and the manual copies its d
 });
 
 stepUnderOrders(
-  "the volume fills, the owner hears of it in time, and it grows without a restart",
+  "the volume fills, the owner is notified in time, and the volume grows without a restart",
   async () => {
     const id = nodes.at(-1);
     const { ID, TaskStates } = await allocationOf("database");

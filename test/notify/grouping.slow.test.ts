@@ -47,7 +47,7 @@ describe("many events of the same kind", () => {
     expect(world.queues.deadLetters.bodies()).toEqual([]);
   });
 
-  it("are told again in a new message when it was quiet, and each hour if it never is", async () => {
+  it("are sent in a new message after a quiet period, and hourly if they keep coming", async () => {
     const world = new Notifying({ notifications: EVERYTHING });
     const [first = "", second = "", ...others] = instances(80);
     world.end("drained", first);
@@ -79,7 +79,7 @@ describe("many events of the same kind", () => {
     expect(subjects[1]).toBe(`[test] 300 nodes of nomad-clients: ${DRAINED}`);
   });
 
-  it("about a run or a credential are told each time that something has changed", async () => {
+  it("about a run or a credential are sent again after each change", async () => {
     const world = new Notifying();
     const stopped = { run: "a", runbook: "Roll Group", outcome: "stopped", why: "a test" };
     const token = { name: "nomad.tokenSecret", why: "it ends" };
@@ -111,7 +111,7 @@ describe("many events of the same kind", () => {
   });
 });
 
-describe("each thing is told once", () => {
+describe("each event is notified once", () => {
   it("when EventBridge delivers its event twice, and in another order", async () => {
     const world = new Notifying({ notifications: EVERYTHING });
     const bodies: string[] = [];

@@ -6,7 +6,7 @@ import { instances, Notifying, TO, TOPIC, WEBHOOK } from "../helpers/notifying.t
 const [ID = ""] = instances(1);
 const RUN = { run: "OPS-412", runbook: "Drain Nodes", by: "alice", why: "disk check" };
 
-describe("people hear", () => {
+describe("people are notified", () => {
   it("of what needs them, and of the beginning and the end of runs, but of no dry run", async () => {
     const world = new Notifying();
     world.end("drained", ID);
@@ -24,7 +24,7 @@ describe("people hear", () => {
     ]);
   });
 
-  it("the rules that a roll names for its blocked nodes, beyond the length of other reasons", async () => {
+  it("of the rules that block a roll's nodes, beyond the length limit of other reasons", async () => {
     const world = new Notifying();
     const blocked = (job) =>
       `${ID} ${job} would leave its data behind (add { job: "${job}", leaveData: true })`;
@@ -34,7 +34,7 @@ describe("people hear", () => {
     expect([...world.slack.messages.values()][0].lines[1]).toContain(blocked("gitea"));
   });
 
-  it("what happened, what Drover does meanwhile, and one command to copy", async () => {
+  it("of what happened, what Drover does meanwhile, and which command to run", async () => {
     const world = new Notifying();
     world.end("reported", ID);
     await world.clock.advance(60);

@@ -47,8 +47,8 @@ function start(action: "reload" | "restart", { count = 4, silent = 0, settings =
   return { world, aws, machines, last, orders, broken, times };
 }
 
-describe("machines that are told to", () => {
-  it("restart do so one after the other", async () => {
+describe("consumer machines", () => {
+  it("restart one after the other", async () => {
     const { world, machines, orders, times } = start("restart");
     await world.start();
     expect(await world.ended(3_600)).toBe("rotated");
@@ -56,7 +56,7 @@ describe("machines that are told to", () => {
     expect(times()).toBe(machines.length);
   });
 
-  it("restart at length have time for it, each of them", async () => {
+  it("each get enough time for a slow restart", async () => {
     const { world, orders } = start("restart", {
       count: 9,
       settings: { verifySeconds: 31, consumerRenews: false },
@@ -66,7 +66,7 @@ describe("machines that are told to", () => {
     expect(orders).toHaveLength(9);
   });
 
-  it("reload do so after a first one has, with the new one in the parameter, too", async () => {
+  it("reload after a first machine has succeeded, with the new credential in the parameter too", async () => {
     const settings = { parameter: PARAMETER };
     const { world, aws, machines, orders, times } = start("reload", { settings });
     const before = aws.secrets.get(SECRET);
@@ -84,26 +84,29 @@ describe("machines that are told to", () => {
     expect(aws.secrets.get(SECRET, { stage: "AWSPREVIOUS" }).id).toBe(before.id);
   });
 
-  it.each(["reload", "restart"] as const)("%s are spared what the first can't do", async (how) => {
-    const settings = { parameter: PARAMETER };
-    const { world, aws, machines, orders, broken } = start(how, { settings });
-    for (const machine of machines) broken.add(machine);
-    const { id } = aws.secrets.get(SECRET);
-    await world.start();
-    expect(await world.ended(3_600)).toBe("taken-back");
-    expect(aws.secrets.get(SECRET).id).toBe(id);
-    expect(JSON.parse(aws.parameters.get(PARAMETER).value)).toEqual({
-      accessor: (await world.record()).current.accessor,
-      token: world.thing.first,
-    });
-    expect(orders.filter(({ isNew }) => isNew)).toHaveLength(1);
-    expect((await world.record())?.last?.why).toMatch(
-      /^i-00000000000000000 failed to load the credential \(failed\): nomad is failed; command /,
-    );
-  });
+  it.each(["reload", "restart"] as const)(
+    "do not %s if the first machine fails to load the credential",
+    async (how) => {
+      const settings = { parameter: PARAMETER };
+      const { world, aws, machines, orders, broken } = start(how, { settings });
+      for (const machine of machines) broken.add(machine);
+      const { id } = aws.secrets.get(SECRET);
+      await world.start();
+      expect(await world.ended(3_600)).toBe("taken-back");
+      expect(aws.secrets.get(SECRET).id).toBe(id);
+      expect(JSON.parse(aws.parameters.get(PARAMETER).value)).toEqual({
+        accessor: (await world.record()).current.accessor,
+        token: world.thing.first,
+      });
+      expect(orders.filter(({ isNew }) => isNew)).toHaveLength(1);
+      expect((await world.record())?.last?.why).toMatch(
+        /^i-00000000000000000 failed to load the credential \(failed\): nomad is failed; command /,
+      );
+    },
+  );
 });
 
-it("a few are told of by name when none of many machines but the first can read it", async () => {
+it("the report names only some machines when all but the first of 60 fail to load the credential", async () => {
   const { world, aws, machines } = start("reload", { count: 60 });
   aws.runCommand.execute = ({ instanceId }) => ({
     exitStatus: instanceId === machines[0] ? 0 : 1,
@@ -120,14 +123,17 @@ it("a few are told of by name when none of many machines but the first can read 
 it.each([
   ["that Systems Manager does not know yet", 1],
   ["whose agent is away for a while", 0],
-])("a machine %s is told again until it has read the new one", async (_, silent) => {
-  const { world, aws, last, orders } = start("reload", { silent });
-  if (silent === 0) aws.managedNodes.stopAgent(last);
-  await world.start();
-  world.at(80, () => aws.managedNodes.startAgent(last));
-  expect(await world.ended(3_600)).toBe("rotated");
-  expect(orders.at(-1)).toMatchObject({ machine: last, isNew: true });
-});
+])(
+  "a machine %s gets the reload command again until it has loaded the new credential",
+  async (_, silent) => {
+    const { world, aws, last, orders } = start("reload", { silent });
+    if (silent === 0) aws.managedNodes.stopAgent(last);
+    await world.start();
+    world.at(80, () => aws.managedNodes.startAgent(last));
+    expect(await world.ended(3_600)).toBe("rotated");
+    expect(orders.at(-1)).toMatchObject({ machine: last, isNew: true });
+  },
+);
 
 /** Lets time pass until consumers have what is new. */
 async function untilVerified(world: RotatingToken): Promise<void> {

@@ -96,7 +96,7 @@ describe("a first value that does not work", () => {
   const broken = (crashes = new Crashes()) =>
     new Rotating(firstToken({ testPath: "secret/data/other" }), crashes);
 
-  it("is never current; it is dead, and that the secret holds nothing is told until it does", async () => {
+  it("is revoked without becoming current, and the empty secret is reported repeatedly", async () => {
     const world = broken();
     await world.start();
     expect(await world.ended(LIMIT_SECONDS)).toBe("taken-back");
@@ -130,7 +130,7 @@ describe("a first value that does not work", () => {
 });
 
 describe("a first value that nobody shows to use", () => {
-  it("stays, since there is none before it, and that is told", async () => {
+  it("stays current because there is no previous value, and the outcome says so", async () => {
     const world = new Rotating(firstToken({ consumerRenews: true }), NOBODY_READS);
     await world.start();
     expect(await world.ended(LIMIT_SECONDS)).toBe("rotated");
@@ -143,7 +143,7 @@ describe("a first value that nobody shows to use", () => {
 });
 
 describe("a secret that stays empty", () => {
-  it("is told when its first rotation has had its chance, and no more when it holds something", async () => {
+  it("is reported once its first rotation is late, and no longer once the secret has a value", async () => {
     const world = new Rotating(FIRST_VALUES["vault-token"]);
     world.thing.fail("away");
     await world.clock.advance(LATE_SECONDS);
@@ -158,7 +158,7 @@ describe("a secret that stays empty", () => {
     expect(warnings(world)).toHaveLength(before);
   });
 
-  it("is told at once in a mode in which nothing is made", async () => {
+  it("is reported at once in observe mode, which creates no credential", async () => {
     const world = new Rotating(FIRST_VALUES["vault-token"]);
     world.world.control.turn("observe");
     await world.clock.advance(LOOK_SECONDS + 1);
@@ -193,7 +193,7 @@ describe("an operator", () => {
     expect(world.thing.living()).toEqual([]);
   });
 
-  it("hears what would be done for a secret that holds nothing", async () => {
+  it("gets a dry run for an empty secret", async () => {
     const world = new Rotating(FIRST_VALUES["vault-token"]);
     await dryRun(world.thing.rotation, world.world.ports);
     expect(world.history()).toMatch(
@@ -204,7 +204,7 @@ describe("an operator", () => {
   });
 });
 
-describe("a first value whose copy can't be written", () => {
+describe("a first value whose parameter can't be written", () => {
   function start() {
     const world = new Rotating(
       firstToken({ parameter: "/copy", startedBy: "schedule" }),
@@ -214,7 +214,7 @@ describe("a first value whose copy can't be written", () => {
     return world;
   }
 
-  it("waits until it can, since there is none to go back to", async () => {
+  it("waits until the write succeeds, since there is no previous value to roll back to", async () => {
     const world = start();
     await world.start();
     await world.clock.advance(3_000);
@@ -230,7 +230,7 @@ describe("a first value whose copy can't be written", () => {
     expect(world.thing.living()).toEqual([world.current()]);
   });
 
-  it("and that dies meanwhile, does not pass for one that works: another one is made", async () => {
+  it("is replaced by a new value if it becomes invalid meanwhile", async () => {
     const world = start();
     await world.start();
     expect(await world.ended(3 * 3_600)).toBe("taken-back");
@@ -259,7 +259,7 @@ describe("what keeps what the one before may do", () => {
     });
   });
 
-  it("tells Secrets Manager so, and an operator who asks what would be done", async () => {
+  it("reports the required command to Secrets Manager and in a dry run", async () => {
     const world = new Rotating(make);
     const { id: ClientRequestToken } = world.aws.secrets.beginRotation("rotated");
     const { arn: SecretId } = world.aws.secrets.secret("rotated");

@@ -83,7 +83,7 @@ it("what nobody rotates has its time, however long the rotations take; a look th
   ]);
 });
 
-it("a defect in one look is thrown when all have been looked at, and is told in no record", async () => {
+it("a bug in one credential's check is thrown after all checks have run, and its message is not stored", async () => {
   const { rotator, seconds, written } = hanging();
   const broken = async () => {
     throw new TypeError("planted");
@@ -100,7 +100,7 @@ it("a defect in one look is thrown when all have been looked at, and is told in 
   expect(JSON.stringify(written())).not.toContain("planted");
 });
 
-it("what can't be written down is a look that saw nothing; what was seen is told all the same", async () => {
+it("a check whose result can't be stored counts as unwatched, and still reports an expired credential", async () => {
   const { rotator, counted, told } = hanging();
   const watch = {
     ...rotator.ports.watch,

@@ -24,7 +24,7 @@ it.each(Object.keys(ROTATED_THINGS).filter((kind) => !kind.endsWith("-key")))(
 );
 
 it.each(["consul-gossip-key", "nomad-gossip-key"])(
-  "a %s that no member has any more is replaced",
+  "a %s that is missing from every member's keyring is replaced",
   async (name) => {
     const { world, accessor } = await rotated(name);
     const { kind, first } = world.thing;
@@ -71,7 +71,7 @@ describe("a Consul token", () => {
     expect(policiesOf(world, world.current()), world.history()).toEqual(own);
   });
 
-  it("does not take a borrowed token in the pending version for the one that it has made", async () => {
+  it("is not minted from a borrowed token in the secret's pending version, whose grants are refused", async () => {
     const { world, lost } = await rotated("consul-token");
     const { consul, kind } = world.thing;
     const token = consul.createToken({ operator: "write" });

@@ -23,7 +23,7 @@ it("a rotation stops no second server after the first has failed to start, nor d
   expect([world.mostDown, new Set(world.commands)]).toEqual([1, new Set([ids[0]])]);
 });
 
-it("a rollback repairs the failed consumer first, and leaves alone those that were not told", async () => {
+it("a rollback repairs the failed consumer first, and skips consumers that never got the new credential", async () => {
   const { world, ids } = fleet({ count: 4 });
   world.picky.add(ids[1]);
   await world.start();

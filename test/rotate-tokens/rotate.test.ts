@@ -132,7 +132,7 @@ describe.each(["observe", "pause"] as const)("in mode %s", (mode) => {
     return world;
   }
 
-  it("nothing that is due is begun, and what dies meanwhile is told", async () => {
+  it("a due rotation does not start, and a credential that expires meanwhile is reported", async () => {
     const world = inMode();
     world.stop();
     await world.clock.advance(3 * 3_600);
@@ -152,7 +152,7 @@ describe.each(["observe", "pause"] as const)("in mode %s", (mode) => {
     expect(world.problems).toEqual([]);
   });
 
-  it("an operator who asks is told in the journal that nothing is begun", async () => {
+  it("a requested rotation does not start, and the journal names the mode", async () => {
     const world = inMode();
     await world.start();
     expect(world.history()).toMatch(new RegExp(`request to rotate: the mode is ${mode}`));
@@ -171,7 +171,7 @@ describe.each(["observe", "pause"] as const)("in mode %s", (mode) => {
   });
 });
 
-it("a rotation that is due and does not begin does not keep anybody from being told that the current one is about to end", async () => {
+it("a due rotation that does not start does not suppress the warning that the current credential expires", async () => {
   const world = rotatingToken({ ...QUICK, startedBy: "secrets-manager" });
   const rotation = { ...world.thing.rotation, startedBy: "schedule" } as Rotation;
   const ports = { ...world.world.ports, queue: { send: async () => undefined } };

@@ -89,7 +89,7 @@ describe.each([
   ["consul-token", "Secrets Manager", bySteps, "step failed"],
   ["vault-secret-id", "Secrets Manager", bySteps, "step failed"],
 ] as const)(
-  "a %s that %s has rotated, whose server says back all it hears",
+  "a %s that %s has rotated, whose server echoes every request",
   (...[kind, , begin, sign]) => {
     it("from every third request on: no secret is written anywhere", async () => {
       const rotated = async (n: number) => {

@@ -75,7 +75,7 @@ describe("Secrets Manager starts the rotation", () => {
     expect(strays(world)).toEqual([]);
   });
 
-  it("while another one is under way: it is told so, and asks again", async () => {
+  it("during another rotation: the step fails with that reason, and a retry succeeds", async () => {
     const world = byItsDoor();
     await world.start();
     const { step } = beginRotation(world, SECRET);
@@ -197,7 +197,7 @@ describe("a token that was made and is in nobody's hands", () => {
     expect(world.thing.living()).toEqual([world.thing.first]);
   });
 
-  it("is left alone while somebody renews it, and told", async () => {
+  it("is reported, but not revoked, while somebody renews the token", async () => {
     const world = quiet();
     const stray = makeStray(world);
     keepAlive(world, stray);

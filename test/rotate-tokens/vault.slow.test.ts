@@ -108,7 +108,7 @@ function sessionWith(transport: Transport) {
   });
 }
 
-test("what is said of Drover's own secret id is told without it, and without the token of the login", async () => {
+test("the result of looking up Drover's own secret id contains neither the secret id nor the login token", async () => {
   const auth = { client_token: `${PLANTED}-token`, metadata: { role_name: "drover" } };
   const logins = { "/v1/auth/approle/login": { auth } };
   for (const status of [200, 400, 403, 500]) {
@@ -133,7 +133,7 @@ test.each([
   [503, undefined, { lifeSeconds: 60 }],
   [403, "batch", { lifeSeconds: 60 }],
 ])(
-  "the login of such a look, whose end Vault answers with %i, is told where each would leave one",
+  "if Vault answers %i to revoking the lookup's login, the failure is reported only where each lookup would leak a token",
   async (status, token_type, seen) => {
     const auth = { client_token: "of-login", token_type, metadata: { role_name: "drover" } };
     const data = {

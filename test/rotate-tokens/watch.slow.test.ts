@@ -42,7 +42,7 @@ function withToken(token?: string) {
 }
 
 describe("a Nomad token that nobody rotates", () => {
-  it("is told again with every look, in every mode, until there is a new one", async () => {
+  it("is reported at every check, even while paused, until the token is replaced", async () => {
     const { world } = withToken();
     world.world.control.turn("pause");
     await world.hours(17);
@@ -101,7 +101,7 @@ describe("what can't be asked", () => {
 });
 
 describe("what is named more than once", () => {
-  it("is told once, by all its names", async () => {
+  it("is reported once, with all its names", async () => {
     const world = new Watching({ rotate: { nomad: { tokenSecret: NOMAD_SECRET } } });
     world.aws.secrets.create(NOMAD_SECRET, UNKNOWN);
     await world.hours(0.1);
@@ -109,7 +109,7 @@ describe("what is named more than once", () => {
     expect(world.told(NOMAD)).toContain("(nomad.tokenSecret, rotate.nomad.tokenSecret)");
   });
 
-  it("is told once where a rotation that does not begin is to renew it", async () => {
+  it("is reported only under its rotation's name when that rotation does not start", async () => {
     const own = { kind: "nomad-token", name: "own", secret: NOMAD_SECRET } as const;
     const world = new Watching({ rotate: { of: [own] } });
     world.aws.secrets.create(
@@ -159,7 +159,7 @@ describe("the secret id of a login that nobody rotates", () => {
     expect(world.metric(METRICS.rotationUnwatched)).toBe(0);
   });
 
-  it("that never ends is nothing to tell", async () => {
+  it("that never expires is not reported", async () => {
     const { world } = byAppRole(0);
     await world.hours(25);
     expect(world.world.told()).toEqual([]);
@@ -339,7 +339,7 @@ it.each([
     },
   },
 ])(
-  "$name is told once less than a third of its life is left, and when it has run out",
+  "$name is reported when less than a third of its lifetime is left, and when it has expired",
   async (row) => {
     const { name, kind, what, fix, death, make } = row;
     const { world, first } = await make();

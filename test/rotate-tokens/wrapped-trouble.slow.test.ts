@@ -45,7 +45,7 @@ describe("a machine whose parameter can't be written", () => {
     expect(world.problems).toEqual([]);
   });
 
-  it("and of more than can be told at once, does not stand before the others", async () => {
+  it("does not block others: six refusing machines do not keep the other seven from getting their secret ids", async () => {
     const world = new WrappedRotating({ count: 13 });
     for (const id of world.machines().slice(0, 6)) world.refused.add(id);
     await world.clock.advance(HOUR / 2);
@@ -55,7 +55,7 @@ describe("a machine whose parameter can't be written", () => {
 });
 
 describe("of many machines", () => {
-  it("all find their wrapping when they are told to fetch it", async () => {
+  it("every machine finds its wrapping token when the fetch command arrives", async () => {
     const world = new WrappedRotating({ count: 32 });
     await world.start();
     expect(await world.ended()).toBe("rotated");
@@ -150,7 +150,7 @@ describe("a machine that comes", () => {
   });
 });
 
-it("nothing is handed over while somebody else is at work on the rotation", async () => {
+it("nothing is handed over while another invocation is processing the rotation", async () => {
   const world = new WrappedRotating();
   await world.boot();
   const record = (await world.record()) ?? expect.fail();

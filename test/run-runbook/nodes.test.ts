@@ -239,7 +239,7 @@ it("a message about a node that the run does not ask for changes nothing", async
   expect(scenario.node(other)?.eligible).toBe(true);
 });
 
-it("a lie about a node does not keep it without work when the time of its drain is over", async () => {
+it("a forged hint does not keep a node cordoned after its drain has expired", async () => {
   const scenario = await Runbooks.atWork({}, WEB);
   const occurredAt = scenario.clock.now().toISOString();
   const hint = { key: "forged", reason: "left-over", occurredAt, why: "a lie" };

@@ -6,7 +6,7 @@ import { GROUP } from "../helpers/scenario.ts";
 
 const WEB = { id: "web", count: 3, stopTakesSeconds: 3 };
 
-it("tells the end of a run that ends at once, but no beginning, and who has asked", async () => {
+it("a run that ends at once publishes only its end, with the requester's name", async () => {
   const scenario = new Runbooks();
   const run = await scenario.runToEnd("Set Mode", { mode: "pause", by: "alice", dryRun: true });
   expect(run?.outcome).toBe("done");
@@ -14,7 +14,7 @@ it("tells the end of a run that ends at once, but no beginning, and who has aske
 });
 
 describe("Set Mode", () => {
-  it("pauses the work on a group, which goes on by itself at the end of the time", async () => {
+  it("pauses a group's operations, which resume when the pause expires", async () => {
     const scenario = await Runbooks.atWork({}, WEB);
     await scenario.runToEnd("Set Mode", { mode: "pause", group: GROUP, for: "20m" });
     scenario.ask("Drain Nodes", { nodes: [scenario.first] });
@@ -24,7 +24,7 @@ describe("Set Mode", () => {
     expect(scenario.node()?.eligible).toBe(false);
   });
 
-  it("counts for an instance whose group only Auto Scaling knows", async () => {
+  it("applies a group's pause to an instance whose group is only looked up in the middle of a pass", async () => {
     const scenario = await Runbooks.atWork({ group: { template: { spot: true } } }, WEB);
     await scenario.runToEnd("Set Mode", { mode: "pause", group: GROUP });
     // Auto Scaling does not answer when the warning arrives, so the group is known only in the middle of the pass.
@@ -35,7 +35,7 @@ describe("Set Mode", () => {
     expect((await scenario.history()).join()).not.toContain("would have");
   });
 
-  it("ends a pause after an hour if nobody says when, and keeps a mode set by hand below it", async () => {
+  it("ends a pause after an hour by default, and returns to the mode that was set by hand", async () => {
     const scenario = await Runbooks.atWork({}, WEB);
     scenario.control.turn("observe");
     await scenario.runToEnd("Set Mode", { mode: "pause" });
@@ -45,7 +45,7 @@ describe("Set Mode", () => {
     expect(await modes()).toBe("observe");
   });
 
-  it("counts for groups with a mode of their own if it is set for everything", async () => {
+  it("applies a stricter global mode to groups that have their own mode", async () => {
     const scenario = await Runbooks.atWork({}, WEB);
     const modeOfGroup = async () =>
       (await (await scenario.ports.runner()).ports.control.modes())(GroupName.parse(GROUP));
@@ -76,7 +76,7 @@ describe("Set Mode", () => {
     });
   });
 
-  it("refuses a group that Drover does not have, and takes the corrected request", async () => {
+  it("refuses an unknown group, and accepts the corrected request under the same id", async () => {
     const scenario = new Runbooks();
     const end = await scenario.runToEnd("Set Mode", { mode: "pause", group: "webb", id: "a" });
     expect(end).toMatchObject({ outcome: "refused", why: expect.stringContaining("webb") });
@@ -86,7 +86,7 @@ describe("Set Mode", () => {
   });
 });
 
-it("Redrive Dead Letters has a function work on them again", async () => {
+it("Redrive Dead Letters makes a function process its dead letters again", async () => {
   const scenario = await Runbooks.atWork({}, WEB);
   const { queue, deadLetters } = scenario.queues;
   deadLetters.send(JSON.stringify({ Event: "autoscaling:TEST_NOTIFICATION" }));
@@ -135,7 +135,7 @@ it("an alarm starts a runbook, as the configuration says", async () => {
 });
 
 describe("Stop Run", () => {
-  it("lets go of the nodes that wait, and finishes the others; Continue Run goes on", async () => {
+  it("releases the waiting nodes, and leaves the drained node cordoned; Continue Run goes on", async () => {
     const scenario = await Runbooks.atWork({}, WEB);
     const nodes = scenario.instances.slice(0, 2);
     const id = scenario.ask("Drain Nodes", { nodes, for: "10m" });

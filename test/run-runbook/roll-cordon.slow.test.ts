@@ -242,7 +242,7 @@ it("a run does not end before they are eligible, even if Nomad is away for an ho
   expect(eligible()).toEqual(others);
 });
 
-it("one that an operator cordons meanwhile gets work again at the end of that time", async () => {
+it("a node that an operator cordons during the roll is eligible again when that cordon expires", async () => {
   const { scenario, id } = await rolling(
     {},
     { policies: { budget: { pool: "100%", zone: "100%" } } },

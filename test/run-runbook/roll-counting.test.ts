@@ -91,7 +91,7 @@ it.each([
   expect(nodes.map(({ successor }) => successor.id ?? successor.state).reverse()).toEqual(expected);
 });
 
-it("a successor that 0.8.0 has stored is printed unchanged", () => {
+it("a replacement that 0.8.0 has stored is printed unchanged", () => {
   const { nodes, surge } = endedRoll(1, ["a"]);
   const runs = [
     { nodes, surge: { ...surge, launchedAt: undefined } },

@@ -188,7 +188,7 @@ outsideGate(() => {
   });
 
   it.each([0, 30, 600])(
-    "waits for the first successor when the old instance is listed for %i s more",
+    "waits for the first replacement when the old instance is listed for %i s more",
     async (listsTerminatedSeconds) => {
       const options = { aws: { autoScaling: { listsTerminatedSeconds } } };
       const good = await withNewImage({}, options);
@@ -259,7 +259,7 @@ outsideGate(() => {
       expect(scenario.run(id)?.finished?.outcome).toBe("done");
     });
 
-    it("by a new node that is no successor and has to be healed", async () => {
+    it("by a new node that is not a replacement and has to be healed", async () => {
       const { scenario, id, autoScaling } = await settling();
       startSweeping(scenario);
       autoScaling.setDesiredCapacity(GROUP, 3);
@@ -268,7 +268,7 @@ outsideGate(() => {
       expect(await scenario.ended(id, DAY)).toMatchObject({ outcome: "done" });
     });
 
-    it("by a scale-in that takes the first successor, and tries the image with one node again", async () => {
+    it("by a scale-in that terminates the first replacement, and tries the image on one node again", async () => {
       const { scenario, id } = await settling({ group: { instances: 4 } });
       scenario.scaleIn(members(scenario).at(-1).instanceId);
       await scenario.clock.advance(900);
@@ -277,7 +277,7 @@ outsideGate(() => {
     });
   });
 
-  describe("a node with the only copy of a service", () => {
+  describe("a node with the only replica of a service", () => {
     async function withLedger() {
       const scenario = await withNewImage({}, THREE);
       await scenario.startWork({ id: "ledger" });

@@ -67,7 +67,7 @@ it.each([
   expect(await check("small-servers", { nomad, consul })).toBeUndefined();
 });
 
-it("servers that tell no version are not taken for new enough", async () => {
+it("servers that report no version are not assumed to be new enough", async () => {
   await expect(check("small-default", { nomad: [""], consul: CONSUL })).rejects.toMatchObject({
     kind: "unavailable",
   });

@@ -378,7 +378,7 @@ describe("a function's environment", () => {
     },
   );
 
-  it("knows the queues for hints, and none unless it is told", () => {
+  it("has hint queues only if DROVER_HINT_QUEUES is set", () => {
     withFile(JSON.stringify(testConfig()));
     expect(readEnvironment(variables).hintQueues).toEqual({});
     const queues = { "join-client": "https://sqs.eu-central-1.amazonaws.com/111111111111/join" };

@@ -319,7 +319,7 @@ it("adds no more while new instances do not join", async () => {
   expect(world.waiting[0]?.detail).toContain("its new instances do not join");
 });
 
-it("gives a voluntary drain that lacks room a node first", async () => {
+it("adds a node first for a voluntary drain that lacks capacity", async () => {
   const runbooks = { principals: ["arn:aws:iam::111111111111:root"] };
   const world = new Scaling({ instances: 2, config: { runbooks } });
   startRunbooks(world);

@@ -83,7 +83,7 @@ it.each([
 
 // drain-client has guards of its own, so the size of the group alone would prove nothing.
 it.each([
-  ["the only copy of a service", ["web", "api"], { count: 1 }],
+  ["the only replica of a service", ["web", "api"], { count: 1 }],
   ["a service with a writable host volume", ["web"], { count: 2, hostVolume: "db" }],
 ])("never asks to remove a node with %s", async (_, ids, job) => {
   const world = new Scaling({
@@ -97,7 +97,7 @@ it.each([
   expect(world.instances.map((id) => world.running(id).length)).toEqual([1, 1]);
 });
 
-it("moves the only copy of a service just if it may have a second one meanwhile", async () => {
+it("moves the only replica of a service only if the job allows a surge", async () => {
   const world = new Scaling({ instances: 3 });
   world.run({ id: "alone" });
   world.run({ id: "also" });

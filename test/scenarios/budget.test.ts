@@ -32,7 +32,7 @@ describe("the disruption budget of a pool", () => {
   });
 
   it.each(["replace", "cordon"] as const)(
-    "limits how many nodes get no more work (%s), also when no successor joins",
+    "limits how many nodes are cordoned (%s), even when no replacement joins",
     async (rebalance) => {
       const scenario = await Launches.atWork({
         image: { failure: (number) => (number > 10 ? { kind: "no-nomad" } : undefined) },
@@ -52,7 +52,7 @@ describe("the disruption budget of a pool", () => {
   );
 
   outsideGate(() => {
-    it("counts a successor that does not serve yet beside a node that still drains", async () => {
+    it("counts both a replacement that is not in service yet and a node that is still draining", async () => {
       const scenario = await Launches.atWork({
         image: { bootSeconds: 300 },
         group: { launchesFirst: false, instances: 10, template: { spot: true } },
@@ -103,7 +103,7 @@ describe("the disruption budget of a pool", () => {
       expect(await scenario.finished(other)).toBe("drained");
     });
 
-    it("has a successor count in the zone it comes to", async () => {
+    it("counts a replacement in the zone in which it launches", async () => {
       const scenario = await Launches.atWork({
         image: { bootSeconds: 300 },
         group: {

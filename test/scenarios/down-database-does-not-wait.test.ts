@@ -28,7 +28,7 @@ describe("a dead host that stays in shutting-down", () => {
     return cluster;
   }
 
-  it("costs no replacement while it holds the volume, and its owner is told once", async () => {
+  it("costs no replacement while it holds the volume, and its owner is notified once", async () => {
     const cluster = await stuck(40);
     const { world, first, standby } = cluster;
     refuseLaunches(world);

@@ -8,7 +8,7 @@ const LOST = new PortError("nomad", "unavailable", "no answer");
 const SINGLE = { id: "shop", count: 1, check: true, meta: { drover_surge: "true" } };
 
 it.each([0, 0.5, 1])(
-  "a release %d s after the drain began leaves a single copy up",
+  "a release %d s after the drain began keeps a single replica serving",
   async (after) => {
     const world = await Services.atWork({}, SINGLE);
     const fewest = world.watch("shop");
@@ -75,20 +75,23 @@ it("a disk gets the time of the hook if a scale-in follows a voluntary drain", a
 it.each([
   ["the function dies", (crashes, call) => crashes.dieIn(1) ?? call()],
   ["the answer is lost", (_crashes, call) => call().then(() => Promise.reject(LOST))],
-])("a node gets work again after its cordon, even if %s as it begins", async (_what, mishap) => {
-  const crashes = new Crashes();
-  let mishaps = 0;
-  const around = (carryOut, args, name) => {
-    const call = () => crashes.around(carryOut, args);
-    return name === "nomad.setEligibility" && mishaps++ === 0 ? mishap(crashes, call) : call();
-  };
-  const ports = (all) => aroundPortCalls(all, around);
-  const world = await Services.atWork({ ports, invoke: crashes.invoke });
-  world.askFor("Cordon", { for: "10m" });
-  await world.until(() => !world.node().eligible);
-  await world.clock.advance(700);
-  expect(world.node().eligible).toBe(true);
-});
+])(
+  "a node is eligible again after its cordon, even if %s as the cordon begins",
+  async (_what, mishap) => {
+    const crashes = new Crashes();
+    let mishaps = 0;
+    const around = (carryOut, args, name) => {
+      const call = () => crashes.around(carryOut, args);
+      return name === "nomad.setEligibility" && mishaps++ === 0 ? mishap(crashes, call) : call();
+    };
+    const ports = (all) => aroundPortCalls(all, around);
+    const world = await Services.atWork({ ports, invoke: crashes.invoke });
+    world.askFor("Cordon", { for: "10m" });
+    await world.until(() => !world.node().eligible);
+    await world.clock.advance(700);
+    expect(world.node().eligible).toBe(true);
+  },
+);
 
 it("a recommendation gets its group's patience, even if Auto Scaling does not answer at first", async () => {
   const events = { rebalance: "replace", patienceSeconds: 1_800 };

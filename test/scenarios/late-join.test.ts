@@ -124,7 +124,7 @@ it.each([
   },
 );
 
-it("an instance whose client has lost its state, and is a new node without work, gets work again each time", async () => {
+it("a client that loses its state and registers as a new, ineligible node is made eligible each time", async () => {
   const world = new Launches({ aws: { clientIntroduction: { enforcement: "none" } } });
   const id = world.launchOne();
   await world.finished(id);

@@ -113,7 +113,7 @@ outsideGate(() => {
       standby && world.record(standby)?.progress.join?.standby;
 
     it.each([
-      ["that Drover had not heard of", ({ standby }: KeptCluster) => standby],
+      ["that Drover did not know yet", ({ standby }: KeptCluster) => standby],
       ["that stood by", isStandingBy],
     ])("takes over from a host that has died, as one %s", async (_, isReached) => {
       const kept = await KeptCluster.started();
@@ -132,7 +132,7 @@ outsideGate(() => {
       return { kept, standby: await outlast(kept, () => failHost(kept.world, kept.first)) };
     }
 
-    it("tells the owner why it can't mount the volume", async () => {
+    it("notifies the owner of why the volume can't be mounted", async () => {
       const { kept } = await afterHostDied();
       kept.firstDisk.isDamaged = true;
       await kept.world.clock.advance(600);
@@ -148,7 +148,7 @@ outsideGate(() => {
       expect(kept.hadTwoNodes).toBe(false);
     });
 
-    it("gets no new token once it has failed to join, since its successor does not wait for it", async () => {
+    it("gets no new token once it has failed to join, since its replacement does not wait for that instance", async () => {
       const { kept, standby } = await afterHostDied();
       const { world } = kept;
       kept.firstDisk.isDamaged = true;

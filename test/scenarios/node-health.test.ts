@@ -86,7 +86,7 @@ describe("a node whose disk is full", () => {
     expect(world.restarts()).toEqual([]);
   });
 
-  it("is kept if it has room again in time", async () => {
+  it("is kept if disk space is freed in time", async () => {
     const { world, use } = await fillDisk();
     use(70);
     expect(await world.finished(world.first, 60)).toBe("recovered");

@@ -4,7 +4,7 @@ import { gateRow } from "../helpers/gate.ts";
 import { SHIPPED, WholeCluster } from "../helpers/whole-cluster.ts";
 
 it.each(gateRow(["init", "production"]))(
-  "the owner of the unchanged file %s hears of two outages, and of their ends",
+  "the owner of the unchanged file %s is notified of two outages, and of their ends",
   async (file) => {
     const world = await WholeCluster.deployed(SHIPPED[file]());
     const { nomad, clock } = world;

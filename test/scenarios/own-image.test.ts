@@ -54,7 +54,7 @@ outsideGate(() => {
   });
 });
 
-it("a stranger's image is never launched, and the owner is told", async () => {
+it("an image from an unknown account is never launched, and the alarm fires", async () => {
   const { world, alarm } = await published(NEW, "999999999999");
   expect(world.aws.ec2.list().map(({ imageId }) => imageId)).not.toContain(NEW);
   expect(alarm).toBe("ALARM");

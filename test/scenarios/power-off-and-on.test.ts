@@ -26,7 +26,7 @@ it("gives a node work again whose instance was stopped and runs again", async ()
   expect((await scenario.record())?.finished?.outcome).toBe("cancelled");
 });
 
-it("keeps it without work for as long as an operator has asked", async () => {
+it("keeps the node cordoned for as long as an operator has requested", async () => {
   const scenario = await Runbooks.atWork();
   await scenario.runToEnd("Drain Nodes", { nodes: [scenario.first], for: "1h" });
   await powerOffAndOn(scenario);

@@ -57,7 +57,7 @@ describe("a sample that is put about an instance of which AWS says the same", ()
     await world.expectReplaced();
   });
 
-  it("state change: no more work comes to a node that stops, and another takes its place", async () => {
+  it("state change: a node that stops is cordoned and replaced", async () => {
     const world = await SampleWorld.start();
     world.aws.ec2.stop(world.first);
     await world.put("state-change.json");
@@ -92,7 +92,7 @@ describe("a sample that is put about an instance of which AWS says the same", ()
     expect(world.node()).toMatchObject({ status: "ready", eligible: true });
   });
 
-  it("instance refresh: that it failed is told, and a sweep follows at once", async () => {
+  it("instance refresh: a failure is reported, and a sweep follows at once", async () => {
     const world = await SampleWorld.start();
     const { refreshes } = world.aws.autoScaling;
     world.aws.autoScaling.suspendProcesses(GROUP, ["InstanceRefresh"]);

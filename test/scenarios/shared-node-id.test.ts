@@ -56,7 +56,7 @@ it("both instances are a problem with the cause, and neither is restarted or rep
   expect([world.restarts(), world.members()]).toEqual([[], [...world.instances, copy]]);
 });
 
-it("a scale-in of the copy leaves the node alone, and one of the original then drains it", async () => {
+it("a scale-in of the clone leaves the shared node alone, and a scale-in of the original then drains the node", async () => {
   const { world, copy, node, allocations } = await withCopy();
   world.scaleIn(copy);
   expect(await world.finished(copy)).toBe("cut-short");
@@ -84,7 +84,7 @@ it("Replace Nodes terminates neither instance, and says why", async () => {
   expect([world.members(), world.running()]).toEqual([[...world.instances, copy], allocations]);
 });
 
-it("many terminations at once do not cordon the node for the copy", async () => {
+it("many terminations at once do not cordon the original's node for the clone", async () => {
   const { world, copy, node, allocations } = await withCopy({ isNamedAfterHost: false });
   const crowd = world.cluster.addGroup({ name: "crowd", instances: 60 });
   world.config.groups.push({ ...world.config.groups[0], name: "crowd" });

@@ -34,7 +34,7 @@ async function withSite(nodeNames: "instance-id" | "host-name" = "instance-id") 
 }
 
 it.each(["instance-id", "host-name"] as const)(
-  "a registered machine is introduced and gets work, with nodeNames: %s",
+  "a registered machine is introduced and becomes eligible, with nodeNames: %s",
   async (nodeNames) => {
     const { world, id, sweeping } = await withSite(nodeNames);
     expect(world.node(id)).toMatchObject({ name: id, eligible: true, ...IMAGE });
@@ -75,7 +75,7 @@ it("a machine that is off is reported and kept, and removed once it is deregiste
   await world.until(() => world.traces(id).length === 0, 600);
 });
 
-it("a silent machine is not taken for gone while Systems Manager does not answer", async () => {
+it("a disconnected machine is not considered gone while Systems Manager does not answer", async () => {
   const { world, machine, ssm, sweeping } = await withSite();
   ssm.isDown = true;
   await machine?.goDown();

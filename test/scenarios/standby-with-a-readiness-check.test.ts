@@ -16,7 +16,7 @@ describe.each([
   ["Nomad", true],
   ["Consul", "consul"],
 ] as const)("with checks in %s", (_, check) => {
-  it("nobody is told of an outage, and the leader's node is replaced", async () => {
+  it("no outage is reported, and the leader's node is replaced", async () => {
     const { world, leader, mails } = await withStandby(check);
     await world.clock.advance(3_900);
     world.ask("Replace Nodes", { nodes: [leader.nodeName] });

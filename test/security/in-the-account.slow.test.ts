@@ -223,7 +223,7 @@ describe("somebody who can send messages into the queues", async () => {
     expect(consul.nodes().map(({ name }) => name)).toContain(id);
   });
 
-  it("can have a Spot instance drained, which nobody can check, and it gets work again", async () => {
+  it("can have a Spot instance drained by an unverifiable warning, and the node becomes eligible again", async () => {
     const world = await Scenario.atWork({ group: { template: { spot: true } } });
     const now = world.clock.now().toISOString();
     const hint = { key: "forged", reason: "spot-interruption", occurredAt: now, why: "a lie" };

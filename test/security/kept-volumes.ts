@@ -82,7 +82,7 @@ it("a kept volume is retained, encrypted and backed up, and its group ends an in
   ]);
 });
 
-it("the group has room for a standby, and only there may a drain change the size", async () => {
+it("the group's maximum allows a standby, and a drain may resize only that group", async () => {
   const groups = ofType("AutoScaling::AutoScalingGroup").map(({ Properties }) => Properties);
   expect(groups.find((each) => each.AutoScalingGroupName === "production-database")).toMatchObject({
     MinSize: "1",

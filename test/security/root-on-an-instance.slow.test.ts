@@ -128,7 +128,7 @@ describe("more clients than one on the attacker's machine", () => {
   });
 
   it.each(NAMES)(
-    "don't keep another node from being healed by falling silent, under %s",
+    "don't keep another node from being healed by disconnecting, under %s",
     async (_, ...crowd) => {
       const { world, ids } = await crowded(...crowd);
       for (const id of ids) world.cluster.nomad.stopAgent(id);

@@ -164,7 +164,7 @@ describe("a server that does not work", () => {
     expect(world.members()).toEqual(expect.arrayContaining(others));
   });
 
-  it("is kept if it recovers before its successor is in service", async () => {
+  it("is kept if it recovers before its replacement is in service", async () => {
     const world = await Servers.started();
     const old = world.members();
     world.servers.fillDisk(old[0]);
@@ -355,7 +355,7 @@ describe("the limits of healing", () => {
     expect([world.members(), restarts(world)]).toEqual([old, []]);
   });
 
-  it("opens its breaker when the successors fail, too", async () => {
+  it("opens the circuit breaker when the replacements fail too", async () => {
     const world = await Servers.started({ count: 1 });
     const first = world.leader;
     retire(world, first);
@@ -368,7 +368,7 @@ describe("the limits of healing", () => {
     expect(world.counted).toContain(METRICS.healBreakerOpen);
   });
 
-  it("does not launch one successor after another", async () => {
+  it("does not launch one replacement after another", async () => {
     const world = await Servers.started();
     const old = world.members();
     world.servers.broken = ["vault"];
@@ -381,7 +381,7 @@ describe("the limits of healing", () => {
     expect(orders(world)).toHaveLength(1);
   });
 
-  it("replaces a server that a roll has given up without ordering a successor", async () => {
+  it("replaces a server that a roll has abandoned without requesting a replacement", async () => {
     const world = await Servers.started();
     const [, id, other] = world.members();
     world.group.members.get(other).protectedFromScaleIn = true;

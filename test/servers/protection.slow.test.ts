@@ -54,7 +54,7 @@ it("the next roll does not skip the servers that Drover protects", async () => {
   expect(world.members().filter((id) => old.includes(id))).toEqual([]);
 });
 
-it("a protected server with a fault is replaced, and nobody is told to remove the protection", async () => {
+it("a protected server with a fault is replaced, and nobody is asked to remove the protection", async () => {
   const world = await Servers.started();
   const [faulty] = await takenBack(world);
   await world.clock.advance(120);

@@ -188,7 +188,7 @@ describe("a server that dies", () => {
   });
 
   it.each([1, 3])(
-    "has successors that wait for the restore when all %i are lost",
+    "gets replacements that wait for the restore when all %i servers are lost",
     async (count) => {
       const world = await Servers.started({ count });
       for (const id of world.members()) world.aws.ec2.terminate(id);
@@ -203,7 +203,7 @@ describe("a server that dies", () => {
     },
   );
 
-  it("does not cost the last copy of the data when the quorum is lost", async () => {
+  it("does not cost the last server that holds the data when the quorum is lost", async () => {
     const world = await Servers.started();
     const [last = "", ...lost] = world.members();
     for (const id of lost) world.aws.ec2.terminate(id);
@@ -218,7 +218,7 @@ describe("a server that dies", () => {
     expect(world.members()).toEqual(successors);
   });
 
-  it("has its successor replaced too, if that one was joining the only server", async () => {
+  it("has its replacement replaced too, if the replacement was joining the only server", async () => {
     const world = await Servers.started({ count: 1 });
     const id = world.leader;
     release(world, id);
@@ -233,7 +233,7 @@ describe("a server that dies", () => {
 
 describe("a server that Auto Scaling ends", () => {
   it.each([1, 3, 5])(
-    "hands over to its successor without an election, in a cluster of %i",
+    "hands over to its replacement without an election, in a cluster of %i",
     async (count) => {
       const world = await Servers.started({ count });
       const id = world.leader;

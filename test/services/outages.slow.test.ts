@@ -27,7 +27,7 @@ describe("a service that dies soon after each start", () => {
     [20, 20],
     [90, 20],
     [120, 22],
-  ])("after %i s has one outage, told within %i minutes", async (afterSeconds, minutes) => {
+  ])("after %i s has one outage, reported within %i minutes", async (afterSeconds, minutes) => {
     const { world, nomad, pass, mails } = await running(job);
     nomad.setJobFault("shop", { how: "crash", hitsRunning: true, afterSeconds });
     await pass(minutes);

@@ -310,7 +310,7 @@ it("a second voter with a full disk leaves a cluster of one once an operator has
   expect(broken).toEqual([]);
 });
 
-it("notices when all servers are told to leave at once, and no successor comes", async () => {
+it("notices when all servers are stopped at once, and no replacement launches", async () => {
   // The story of this seed has three servers.
   const { broken } = await simulateServers(7, (world) => {
     const Parameters = { Action: ["stop"], Units: ["nomad consul"] };

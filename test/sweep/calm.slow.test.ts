@@ -23,7 +23,7 @@ describe("a healthy cluster", () => {
     expect(scenario.ports.findings).toEqual([]);
   });
 
-  it("is left alone while instances come and go as their events tell", async () => {
+  it("gets no hint while instances launch and terminate with their events", async () => {
     const scenario = await Launches.atWork({ group: { instances: 3 } });
     const sweeping = await startSettledSweeping(scenario);
     const id = scenario.launchOne();
@@ -36,7 +36,7 @@ describe("a healthy cluster", () => {
 });
 
 describe("a leader that has just changed", () => {
-  it("means that nothing follows from what Nomad has not heard", async () => {
+  it("makes the sweep wait before acting on a node that Nomad reports as down", async () => {
     const world = await HealWorld.atWork();
     const sweeping = await startSettledSweeping(world);
     world.stop(world.first, "nomad");
@@ -95,7 +95,7 @@ describe("a source that can't be read", () => {
     expect(sweeping.log.join()).toContain(said);
   });
 
-  it("never means that what it tells of is gone", async () => {
+  it("never makes the sweep treat that source's instances or nodes as gone", async () => {
     const scenario = await Launches.atWork({ group: { instances: 3 } });
     const sweeping = await startSettledSweeping(scenario);
     const { aws, nomad, consul } = scenario.cluster;
@@ -117,7 +117,7 @@ describe("a source that can't be read", () => {
     expect(sweeping.sent).toEqual([]);
   });
 
-  it("can be the records: then nothing is told that may be known already", async () => {
+  it("stops all hints if the source is the node records, which may already hold the findings", async () => {
     const scenario = await Scenario.atWork();
     const broken = async () => {
       throw new PortError("dynamodb", "unavailable", "dynamodb:BatchGetItem got no answer");
@@ -327,7 +327,7 @@ describe("what is no drift", () => {
   });
 });
 
-it("two sweeps at once are one: the second finds the first at work", async () => {
+it("of two simultaneous sweeps only the first runs: the second finds a sweep in progress", async () => {
   const scenario = await Scenario.atWork();
   const sweeping = startSweeping(scenario);
   scenario.loseEvents();

@@ -41,7 +41,7 @@ describe("an instance that is gone", () => {
     expect(await scenario.finished(id)).toBe("instance-gone");
   });
 
-  it("is only told of when EC2 has forgotten it: it may have been another account's", async () => {
+  it("is only logged when EC2 does not know the instance, which may belong to another account", async () => {
     const scenario = new Scenario();
     const { nomad } = scenario.cluster;
     const instanceId = "i-0e0e0e0e0e0e0e0e0";
@@ -160,7 +160,7 @@ describe("work that nobody has ended", () => {
     expect(sweeping.sent).toEqual([]);
   });
 
-  it("a server that counts in raft and has no instance is told of once", async () => {
+  it("a raft voter without an instance is reported once", async () => {
     const scenario = new Scenario();
     const { ec2 } = scenario.cluster.aws;
     const machines = [ec2.run(), ec2.run(), ec2.run()];
@@ -208,7 +208,7 @@ async function untilNoticed(scenario: Scenario): Promise<number> {
   return (scenario.clock.now().getTime() - from) / 1_000;
 }
 
-describe("what no event told is found within a minute", () => {
+describe("a change whose event got lost is found within a minute", () => {
   it("EC2 takes a Spot instance back: it is empty before the two minutes are over", async () => {
     const scenario = await Scenario.atWork(SPOT);
     startSweeping(scenario);
@@ -282,7 +282,7 @@ describe("what no event told is found within a minute", () => {
     expect(sweeping.sent).toHaveLength(1);
   });
 
-  it("an SSM agent falls silent", async () => {
+  it("an SSM agent disconnects: heal-node checks the node", async () => {
     const world = await HealWorld.atWork();
     const sweeping = startSweeping(world);
     world.stop(world.first, "ssm");

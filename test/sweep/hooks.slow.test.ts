@@ -14,7 +14,7 @@ import {
 import { GROUP, Scenario } from "../helpers/scenario.ts";
 
 describe("an instance at a hook whose event got lost", () => {
-  it("is drained and let go as if the event had been heard", async () => {
+  it("is drained and released as if the event had arrived", async () => {
     const scenario = await Scenario.atWork();
     const sweeping = startSweeping(scenario);
     scenario.loseEvents();
@@ -28,7 +28,7 @@ describe("an instance at a hook whose event got lost", () => {
     expect(sweeping.metric(METRICS.found)).toBe(1);
   });
 
-  it("has each of two hooks completed when only one of them was heard of", async () => {
+  it("has both of its hooks completed when only one hook's event arrived", async () => {
     const hooks = [TERMINATE_HOOK, { ...TERMINATE_HOOK, name: "another-hook" }];
     const scenario = await Scenario.atWork({ group: { hooks } });
     startSweeping(scenario);
@@ -79,7 +79,7 @@ describe("an instance at a hook whose event got lost", () => {
     expect(before && scenario.cluster.nomad.node(before)).toBeUndefined();
   });
 
-  it("is not told of when its event was heard", async () => {
+  it("gets no hint from the sweep if the hook's event has arrived after all", async () => {
     const scenario = await Scenario.atWork(
       {},
       { id: "report", type: "batch", count: 3, runsSeconds: 200 },
@@ -98,29 +98,32 @@ function reasonsOf({ sent }: Sweeping): string[] {
   return sent.map(({ body }) => (body as Hint).hint.reason);
 }
 
-describe("what is told once", () => {
+describe("the sweep sends each hint once", () => {
   it.each([
     ["at once", 0],
     ["one after the other", 120],
-  ])("a drained node that is also to be rebooted: each %s, and only told", async (_, pause) => {
-    const scenario = await Scenario.atWork({
-      policies: { events: { rebalance: "drain", health: { action: "ignore" } } },
-      group: { template: { spot: true } },
-    });
-    const { ec2 } = scenario.cluster.aws;
-    ec2.recommendRebalance(scenario.first);
-    expect(await scenario.finished()).toBe("drained");
-    const sweeping = startSweeping(scenario);
-    scenario.loseEvents();
-    await scenario.clock.advance(pause);
-    const notBefore = new Date(scenario.clock.now().getTime() + 3 * 86_400_000);
-    ec2.schedule(scenario.first, { code: "system-reboot", notBefore });
-    await scenario.clock.advance(900);
+  ])(
+    "a drained node with a scheduled reboot: both hints, sent %s, and no termination",
+    async (_, pause) => {
+      const scenario = await Scenario.atWork({
+        policies: { events: { rebalance: "drain", health: { action: "ignore" } } },
+        group: { template: { spot: true } },
+      });
+      const { ec2 } = scenario.cluster.aws;
+      ec2.recommendRebalance(scenario.first);
+      expect(await scenario.finished()).toBe("drained");
+      const sweeping = startSweeping(scenario);
+      scenario.loseEvents();
+      await scenario.clock.advance(pause);
+      const notBefore = new Date(scenario.clock.now().getTime() + 3 * 86_400_000);
+      ec2.schedule(scenario.first, { code: "system-reboot", notBefore });
+      await scenario.clock.advance(900);
 
-    expect(reasonsOf(sweeping).sort()).toEqual(["health", "left-over"]);
-    expect(scenario.metric(METRICS.leftOver)).toBeGreaterThan(0);
-    expect(scenario.lifecycleState()).toBe("InService");
-  });
+      expect(reasonsOf(sweeping).sort()).toEqual(["health", "left-over"]);
+      expect(scenario.metric(METRICS.leftOver)).toBeGreaterThan(0);
+      expect(scenario.lifecycleState()).toBe("InService");
+    },
+  );
 
   it("is one hint if Nomad and Consul both have something of an instance that is gone", async () => {
     const scenario = new Launches({ hooks: [] });
@@ -139,7 +142,7 @@ describe("what is told once", () => {
 });
 
 describe("work that has begun", () => {
-  it("hears of a scheduled change that comes sooner than its own deadline", async () => {
+  it("gets a hint about a scheduled change that precedes the operation's deadline", async () => {
     const scenario = await Scenario.atWork({
       policies: { events: { rebalance: "replace" } },
       group: { template: { spot: true } },
@@ -159,7 +162,7 @@ describe("work that has begun", () => {
     expect(sweeping.sent).toHaveLength(1);
   });
 
-  it("is not told every minute what it knows, in observe mode neither", async () => {
+  it("gets no repeated hints, even in observe mode", async () => {
     const world = await HealWorld.atWork();
     world.control.turn("observe");
     const sweeping = await startSettledSweeping(world);

@@ -198,7 +198,7 @@ class Backlog {
   }
 }
 
-it("a mass event is told a thousand at a time, each once, while its flow can't keep up", async () => {
+it("a mass event is sent as a thousand hints per sweep, each once, while the flow can't keep up", async () => {
   const backlog = new Backlog();
   const findings = Array.from({ length: 2_300 }, (_, n) => found(n));
   const told: number[] = [];

@@ -162,7 +162,7 @@ describe("a service without a healthy replica", () => {
     expect(findings).toMatchObject([{ job: "wiki", finding: "service-down" }]);
   });
 
-  it("keeps the alarm on, and pagers hear of the next one through a second alarm", async () => {
+  it("keeps the alarm on, and a second alarm pages for the next outage", async () => {
     const { world, run, fail, pass, findings } = await deployed();
     await run({ id: "abandoned" }, { id: "wiki" });
     fail("abandoned");

@@ -31,7 +31,7 @@ async function keysAfter(seconds: number, { cluster = true, answer = "open", ...
   return straysAtSites(survey).map(({ about }) => about);
 }
 
-it("a machine that only Nomad hears is introduced again after some minutes, and then hourly", async () => {
+it("a machine that is connected only to Nomad is introduced again after some minutes, and then hourly", async () => {
   const keys = await Promise.all([60, 180, 3_000, 3_700].map((seconds) => keysAfter(seconds)));
   expect(keys.map(({ length }) => length)).toEqual([0, 1, 1, 1]);
   expect(new Set(keys.flat()).size).toBe(2);

@@ -69,7 +69,7 @@ it("sweeps without the sweep's own item", async () => {
   check();
 });
 
-it("drains what has to end without the pool's budget, and replaces nothing by choice", async () => {
+it("drains a terminating instance without the pool's budget, and starts no voluntary replacement", async () => {
   const world = await Runbooks.atWork();
   const check = plant(world, { pk: "pool#default", sk: "drain-budget", holders: "?" });
   const [, asked] = world.instances;

@@ -68,7 +68,7 @@ describe.each(WAYS)("Auto Scaling's port, %s", (way) => {
     expect(await port.heartbeat(waiting)).toBe("no-active-action");
   });
 
-  it("tells throttling, refusal and breakdown apart", async () => {
+  it("distinguishes throttling, denied access and an unavailable API", async () => {
     const { port, action, model } = await start();
     const waiting = await action();
     const fails = (kind: string) =>
@@ -194,7 +194,7 @@ describe.each(WAYS)("groups by Auto Scaling's port, %s", (way) => {
     expect(await port.group(NOBODYS)).toBeUndefined();
   });
 
-  it("are refreshed from the start of it to its end, which is told at most 15 s late", async () => {
+  it("report an instance refresh from its start to its end, at most 15 s late", async () => {
     const { port, groups, clock, later } = await start();
     expect(await port.isRefreshing(GROUP)).toBe(false);
     // What is launched waits, so that the refresh does not come to its end.
@@ -213,7 +213,7 @@ describe.each(WAYS)("groups by Auto Scaling's port, %s", (way) => {
     expect(await port.isRefreshing(NOBODYS)).toBe(false);
   });
 
-  it("replace an instance that is called unhealthy, in its grace period only if told to", async () => {
+  it("replace an instance that is marked unhealthy, but in its grace period only if the caller overrides the period", async () => {
     const { port, clock, model, groups } = await start();
     groups.setDesiredCapacity(GROUP, 3);
     await clock.advance(120);

@@ -48,7 +48,7 @@ describe.each(WAYS)("EC2's port, %s", (way) => {
     await expect(port.instance(NODE)).rejects.toMatchObject({ system: "ec2", kind: "denied" });
   });
 
-  it("tells a spot instance from the others", async () => {
+  it("reports the lifecycle of a Spot instance", async () => {
     const { port, model } = await startWorld(way);
     const { id } = model.ec2.run({ spot: true, zone: "eu-central-1c" });
     const seen = await port.instance(InstanceId.parse(id));

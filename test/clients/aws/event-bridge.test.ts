@@ -58,7 +58,7 @@ describe.each(WAYS)("outcomes, %s", (way) => {
     ]);
   });
 
-  it("tell what is wrong with a group or the servers", async () => {
+  it("publish a finding about a group or the servers", async () => {
     const { port, heard } = await start();
     await port.report(FINDING);
     await port.report({ ...FINDING, group: undefined });
@@ -78,7 +78,7 @@ describe.each(WAYS)("outcomes, %s", (way) => {
     expect(heard()).toEqual([]);
   });
 
-  it("fail when nobody may tell them", async () => {
+  it("fail as denied without the permission events:PutEvents", async () => {
     const { port, model } = await start();
     model.faults.deny("events:PutEvents");
     await expect(port.tell(NEWS)).rejects.toMatchObject({ kind: "denied" });

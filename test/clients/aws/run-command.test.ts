@@ -13,7 +13,7 @@ describe.each(WAYS)("SSM agents, %s", (way) => {
     return { ...world, port: createCommands(world.ssm, "test") };
   }
 
-  it("are online while they are heard, and lost some minutes after their last word", async () => {
+  it("are Online while they ping, and ConnectionLost some minutes after the last ping", async () => {
     const { port, model, clock } = await start();
     expect(await port.agent(NODE)).toBeUndefined();
     model.managedNodes.startAgent(NODE, { version: "3.3.1.0" });
@@ -73,7 +73,7 @@ describe.each(WAYS)("restarts by SSM's port, %s", (way) => {
     return { ...world, port, order, now: () => world.clock.now() };
   }
 
-  it("are done by the deployment's own document, and tell their end", async () => {
+  it("run the deployment's own document, and report the command's result", async () => {
     const { port, order, clock, model } = await start();
     const ran: unknown[] = [];
     model.runCommand.execute = ({ documentName, parameters }) => {
@@ -240,7 +240,7 @@ describe("the consumers of a secret", () => {
 });
 
 describe("a reload", () => {
-  it("is done by the deployment's document, by one command for all that are told at once", async () => {
+  it("runs the deployment's document, and batches simultaneous requests into shared commands", async () => {
     const { model, clock, ids, reloadAll, results, ssm } = await start(25);
     const sent = vi.spyOn(ssm, "send");
     const ran: unknown[] = [];
@@ -260,7 +260,7 @@ describe("a reload", () => {
     expect(sent).toHaveBeenCalledTimes(3);
   });
 
-  it("of some does not wait for others that are told something else", async () => {
+  it("gets a separate command from a simultaneous restart of another machine", async () => {
     const { port, ids, model, clock } = await start();
     const done = new Map<string, unknown>();
     model.runCommand.execute = ({ instanceId: id, parameters }) => {
@@ -277,7 +277,7 @@ describe("a reload", () => {
     expect([done.get(one), done.get(two)]).toEqual([["reload"], ["restart"]]);
   });
 
-  it("tells who can't be told, and tells all the others", async () => {
+  it("returns no command for unreachable machines, and reaches all other machines", async () => {
     const { model, ids, reloadAll, results, clock } = await start(7);
     const gone = ids[4] ?? instanceId(5);
     model.ec2.terminate(gone);

@@ -130,7 +130,7 @@ describe.each(TABLES)("overdue ticks in %s", (_, openTable) => {
     };
   }
 
-  it("are told, the most overdue of all first, wherever their records lie, and no more than asked for", async () => {
+  it("are listed across all records, most overdue first, up to the requested limit", async () => {
     const { nodes, survey } = await open();
     await putTicks(nodes, 60);
     expect(await survey.overdue(at(41), 100)).toEqual(ticksOf(1, 40));

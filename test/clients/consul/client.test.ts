@@ -233,7 +233,7 @@ describe("trying again", () => {
   });
 });
 
-test("checks of maintenance are told from failures, and an unknown status does not pass", async () => {
+test("maintenance checks are distinguished from failures, and an unknown status counts as critical", async () => {
   const { consul } = await against((_, response) =>
     reply(response, 200, [
       check({ CheckID: "_node_maintenance" }),

@@ -95,7 +95,7 @@ export function consulAgentContract(cluster: () => ConsulCluster): void {
       expect(await consulOf(cluster()).node("agent-1")).toMatchObject({ address: "127.0.0.1" });
     });
 
-    test("that lives stays when it is told to leave", async () => {
+    test("that is alive stays in the catalog after a force-leave", async () => {
       expect(await consulOf(cluster()).forceLeave("agent-1")).toBe("done");
       expect(await isInCatalog("agent-1")).toBe(true);
       expect(await serfHealth(cluster(), "agent-1")).toBe("passing");
@@ -117,7 +117,7 @@ export function consulAgentContract(cluster: () => ConsulCluster): void {
       await untilWhole("agent-2", ANTI_ENTROPY_SECONDS);
     });
 
-    test("that died fails, leaves when told to, stays gone, and comes back when it lives again", async () => {
+    test("that died turns critical, stays out of the catalog after a force-leave, and rejoins when its agent resumes", async () => {
       const consul = consulOf(cluster());
       await cluster().killAgent("agent-3");
       await cluster().until(
@@ -136,7 +136,7 @@ export function consulAgentContract(cluster: () => ConsulCluster): void {
       await untilWhole("agent-3", 60);
     });
 
-    test("that died, and is told to leave before it has failed, leaves all the same", async () => {
+    test("that died leaves the catalog after a force-leave, even before Serf has marked the agent failed", async () => {
       await cluster().killAgent("agent-3");
       expect(await consulOf(cluster()).forceLeave("agent-3")).toBe("done");
       await cluster().until(async () => !(await isInCatalog("agent-3")), 30);
@@ -352,7 +352,7 @@ export function consulSurveyContract(cluster: () => ConsulCluster): void {
       });
     });
 
-    test("of the catalog tell each entry, what it says, and whether an agent made it", async () => {
+    test("of the catalog list each entry with its metadata, and whether an agent registered the entry", async () => {
       const entries = await surveyOf().entries();
       const named = (name: string) => entries.filter((entry) => entry.name === name);
       expect(named("survey-living")).toEqual([
@@ -398,7 +398,7 @@ export function consulSurveyContract(cluster: () => ConsulCluster): void {
       },
     );
 
-    test("tell who leads", async () => {
+    test("return the leader's address", async () => {
       expect(await surveyOf().leader()).toMatch(/^[\d.]+:\d+$/);
     });
   });

@@ -70,7 +70,7 @@ export function drainContract(cluster: () => Cluster): void {
       await cluster().until(async () => (await statusOf("contract-stubborn")) === "complete", 20);
     });
 
-    test("leave system tasks alone when told to, until a second drain replaces the Meta", async () => {
+    test("keep system tasks running with IgnoreSystemJobs, until a second drain replaces the Meta", async () => {
       const { nomad, node, statusOf, isOver } = await run({ id: "contract-kept", type: "system" });
       await nomad.drain(node.id, request(60, { drover: "k", first: "true" }, true));
       await cluster().until(isOver, 15);
@@ -104,7 +104,7 @@ export function drainContract(cluster: () => Cluster): void {
       expect(after?.forceAt?.getTime()).toBeGreaterThan(before?.forceAt?.getTime() ?? 0);
     });
 
-    test("end on request, and the node can get work again", async () => {
+    test("can be cancelled, which makes the node eligible again", async () => {
       const { nomad, node } = await run({ id: "contract-ended", type: "batch" });
       await nomad.drain(node.id, request(600, { drover: "c" }));
       expect(await nomad.endDrain(node.id)).toBe("done");

@@ -34,7 +34,7 @@ export function nodeContract(cluster: () => Cluster): void {
       expect(await nomad.findNodes(InstanceId.parse("i-00000000000abcfff"), [name])).toEqual([]);
     });
 
-    test("tell how full their disk is", async () => {
+    test("report their free disk space", async () => {
       const nomad = clientOf(cluster());
       expect((await nomad.disk(cluster().nodes[0].id))?.freeMegabytes).toBeGreaterThan(0);
       expect(await nomad.disk(NOBODY)).toBeUndefined();
@@ -72,7 +72,7 @@ export function nodeContract(cluster: () => Cluster): void {
       });
     });
 
-    test("tell whether their agent has drained them, and nobody else made them ineligible", async () => {
+    test("report whether their own agent drained them while nobody else had made them ineligible", async () => {
       const nomad = clientOf(cluster());
       const [, { id }] = cluster().nodes;
       const hasDrainedItself = async () => (await nomad.node(id))?.hasDrainedItself;
@@ -177,7 +177,7 @@ export function surveyContract(cluster: () => Cluster): void {
       expect(await operator(cluster(), "GET", `/v1/nodes?filter=${filter}`)).toHaveLength(2);
     });
 
-    test("call a node drained when its drain is complete, until it takes work again", async () => {
+    test("call a node drained when its drain is complete, until the node is eligible again", async () => {
       const nomad = clientOf(cluster());
       const [{ id }] = cluster().nodes;
       expect((await pooled()).first).toMatchObject({ eligible: true, drained: false });
@@ -200,7 +200,7 @@ export function surveyContract(cluster: () => Cluster): void {
       expect(pages).toEqual(ids().map((id) => [id]));
     });
 
-    test("tell whether a token may drain them, without a change to any", async () => {
+    test("check whether a token may drain nodes, without changing any node", async () => {
       const check = async (kind: "drover" | "looking") => {
         const token = await cluster().createToken(kind);
         const survey = createSweepNomadClient({ ...options(cluster()), token: async () => token });
@@ -211,7 +211,7 @@ export function surveyContract(cluster: () => Cluster): void {
       await expect(check("looking")).rejects.toMatchObject({ kind: "denied" });
     });
 
-    test("for the sweep tell each node, its place and its last drain, and who is on an instance", async () => {
+    test("are listed for the sweep with their placement and last drain, and can be looked up by instance", async () => {
       const survey = createSweepNomadClient(options(cluster()));
       closers.push(survey.close);
       const [a] = cluster().nodes;
@@ -270,7 +270,7 @@ export function surveyContract(cluster: () => Cluster): void {
     afterEach(() => tidyUp(cluster(), [SURVEY_JOB, ILL]));
     const named = { jobId: SURVEY_JOB, namespace: "default" };
 
-    test("has those allocations that run, until they are told to stop", async () => {
+    test("lists its running allocations until Nomad marks them to stop", async () => {
       const nomad = clientOf(cluster(), await cluster().createToken("drover"));
       const [node] = cluster().nodes;
       expect(await nomad.copies(named)).toEqual([]);

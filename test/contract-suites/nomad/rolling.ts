@@ -11,7 +11,7 @@ export function rollingContract(cluster: () => Cluster): void {
   describe("updates and cordons", () => {
     afterEach(tidy);
 
-    test("an update replaces one copy at a time, each under its name", async () => {
+    test("an update replaces one replica at a time, and keeps the allocation names", async () => {
       const job = jobOf({ id: "contract-rolling", count: 2 });
       await job.runOnFirst();
       const before = await job.copies();
@@ -47,7 +47,7 @@ export function rollingContract(cluster: () => Cluster): void {
       expect(ids(old)).toEqual([second.id]);
     });
 
-    test("an update whose first copy is unhealthy fails, and leaves the other one", async () => {
+    test("an update whose first replica is unhealthy fails, and keeps the other old replica", async () => {
       const job = jobOf({ id: "contract-bad-update", count: 2 });
       await job.runOnFirst();
       const before = await job.copies();
@@ -88,7 +88,7 @@ export function rollingContract(cluster: () => Cluster): void {
       expect([scaled.version, last.index > scaled.index]).toEqual([1, true]);
     });
 
-    test("a promoted canary becomes an ordinary copy, and the update goes on", async () => {
+    test("a promoted canary becomes an ordinary replica, and the update continues", async () => {
       const job = jobOf({ id: "contract-promoted", count: 2, update: { Canary: 1 } });
       await job.runOnFirst();
       const before = await job.copies();

@@ -188,7 +188,7 @@ export function schedulingContract(cluster: () => Cluster): void {
       });
     });
 
-    test("a drain stops one copy although it fits nowhere; placed later, it inherits no disk", async () => {
+    test("a drain stops one replica although no node has capacity, and the late replacement inherits no disk", async () => {
       const job = jobOf({
         id: "contract-full",
         count: 2,
@@ -221,7 +221,7 @@ export function schedulingContract(cluster: () => Cluster): void {
       await until(async () => (await nomad().blockedGroups(job.ref)).size === 0);
     });
 
-    test("the successor of a migrating disk is named, and pending until its predecessor has ended", async () => {
+    test("the replacement of an allocation with a migrating disk is linked, and pending until the old allocation has stopped", async () => {
       const job = jobOf({ id: "contract-disk", stopTakesSeconds: 3, group: MIGRATING });
       await job.runOnFirst();
       const [from, to] = cluster().nodes;
@@ -237,7 +237,7 @@ export function schedulingContract(cluster: () => Cluster): void {
       expect(await nomad().stoppedBeforeHealthWasSet(job.ref)).toEqual([]);
     });
 
-    test("a drain goes on to the next copy after a verdict of unhealthy, too", async () => {
+    test("a drain moves on to the next replica even if the replacement is marked unhealthy", async () => {
       const job = jobOf({ id: "contract-unhealthy", count: 2, neverHealthy: true, group: CHECKED });
       await job.runOnFirst();
       await until(async () =>
@@ -250,7 +250,7 @@ export function schedulingContract(cluster: () => Cluster): void {
       expect((await job.copies()).filter((each) => each.deploymentHealth)).toEqual([]);
     });
 
-    test("a canary runs beside the old copy, and a drain moves that copy all the same", async () => {
+    test("a canary runs beside the old replica, and a drain still migrates the old replica", async () => {
       const job = jobOf({ id: "contract-canary", update: { Canary: 1 } });
       await job.runOnFirst();
       const [old] = await job.copies();
@@ -313,7 +313,7 @@ export function schedulingContract(cluster: () => Cluster): void {
       expect(await job.copies()).toEqual(before);
     });
 
-    test("scaling is a deployment: copies stay, lose their verdict, and nobody scales meanwhile", async () => {
+    test("scaling starts a deployment: replicas stay, their health status is reset, and further scaling is refused meanwhile", async () => {
       const job = jobOf({ id: "contract-scaled", update: { MinHealthyTime: 8e9 } });
       await job.runOnFirst();
       const [original] = await job.copies();

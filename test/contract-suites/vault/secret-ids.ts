@@ -142,7 +142,7 @@ export function vaultSecretIdRotationContract(server: () => VaultServer): void {
       expect(await kind.test(old.value)).toMatchObject({ works: false });
     });
 
-    test("lives as long as it is told to", async () => {
+    test("expires after the configured TTL", async () => {
       const kind = secretIdKind(server(), { ttlSeconds: 600 });
       const { createdAt, expiresAt, lifeSeconds } = await make(kind);
       expect(lifeSeconds).toBe(600);

@@ -145,7 +145,7 @@ export function vaultTokenRotationContract(server: () => VaultServer): void {
 /** How a dead token is told from one that can't be asked about. */
 export function vaultTokenLifeContract(server: () => VaultServer): void {
   describe("whether a token lives", () => {
-    test("is told by its value alone, or by its accessor", async () => {
+    test("can be looked up by its value alone, or by its accessor", async () => {
       const kind = tokenKind(server());
       const { value, accessor } = await mint(kind);
       const { token = "" } = value;
@@ -176,7 +176,7 @@ export function vaultTokenLifeContract(server: () => VaultServer): void {
       expect(await kind.lookUp("never-was")).toBeUndefined();
     });
 
-    test("is not told to who may not ask: that is no death", async () => {
+    test("is not reported as revoked when the caller lacks the permission to look up tokens", async () => {
       const { value, accessor } = await mint(tokenKind(server()));
       const blind = tokenKind(server(), {}, sessionOf(server(), "nothing"));
       await expect(blind.identify(value)).rejects.toMatchObject({
@@ -194,7 +194,7 @@ export function vaultTokenLifeContract(server: () => VaultServer): void {
       });
     });
 
-    test("can't be told by itself: one bound to other addresses hears the same as a dead one", async () => {
+    test("can't be checked with lookup-self: Vault answers 403 both for a token bound to other CIDRs and for a revoked token", async () => {
       await server().addTokenRole("elsewhere", {
         isOrphan: true,
         periodSeconds: 3_600,
@@ -221,7 +221,7 @@ export function vaultTokenLifeContract(server: () => VaultServer): void {
       });
     });
 
-    test("an empty value is refused: Vault would tell of Drover's own token", async () => {
+    test("an empty value is refused, because Vault would look up the caller's own token", async () => {
       for (const value of [{}, { token: "" }] as Value[]) {
         await expect(tokenKind(server()).identify(value)).rejects.toMatchObject(invalid);
       }

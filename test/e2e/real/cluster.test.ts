@@ -68,7 +68,7 @@ firstStartContract("machines with real Consul, Nomad and OpenBao", start, (world
     return api("nomad", `client/fs/cat/${address}`);
   }
 
-  test("a client joins with its introduction, and its Consul agent tells nothing without a token", async () => {
+  test("a client joins with its introduction, and its Consul agent lists no service without a token", async () => {
     const { id, address } = await world.servers.bootClient(world.start);
     await until("ready client", () => api("nomad", "nodes"), [
       expect.objectContaining({ Name: id, Status: "ready" }),

@@ -399,7 +399,7 @@ it("stays useful on a laptop without --act and without a route to Nomad", async 
   await other.close();
 });
 
-it("tells a second browser that the address is used, and lets it in with the next one", async () => {
+it("refuses a used sign-in address in a second browser, and accepts the next address", async () => {
   const other = await visit(firstAddress);
   await sees(other.getByRole("alert"), "This browser is not signed in");
   await other.goto(await served.address());

@@ -32,7 +32,7 @@ test.each([
     1,
   ],
   [
-    "memory leaves out the page cache, where Nomad tells it apart",
+    "memory leaves out the page cache where Nomad reports the RSS",
     resourceQueries(JOB, 600).memoryMb,
     {
       [ofTask("memory_rss", "a")]: `${10 * MB}x20`,

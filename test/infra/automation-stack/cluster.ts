@@ -65,7 +65,7 @@ it("a deployment keeps the size to which a pool has been scaled, and replaces no
   });
 });
 
-it("servers are launched before others end, and their functions are told the servers' name", () => {
+it("new servers launch before old servers terminate, and the servers' functions get the service name", () => {
   production.Servers?.hasResource("AWS::AutoScaling::AutoScalingGroup", {
     Properties: {
       DesiredCapacity: "3",

@@ -103,7 +103,7 @@ function existingCluster(stack) {
   };
 }
 
-it("DroverAutomation tells the functions the servers' group and their VPC", () => {
+it("DroverAutomation passes the servers' group and VPC to the functions", () => {
   const app = lightApp({});
   const stack = new Stack(app, "Own", { env });
   const their = existingCluster(stack);
@@ -188,7 +188,7 @@ describe.each([
   const secret = find("SecretsManager::Secret", "Token").arn;
   const role = (word) => rolesOf(deployed).find(({ title }) => title.includes(word));
 
-  it("tells the functions the names that CloudFormation has made", () => {
+  it("passes the names that CloudFormation generates to the functions", () => {
     expect(configOf(deployed, "drover-drain-client")).toMatchObject({
       ...env,
       nomad: { address: "https://eu-central-1.nomad.example.internal:4646", tokenSecret: secret },

@@ -59,7 +59,7 @@ describe.each(CORE_FUNCTIONS)("the function %s", (name) => {
     expect(lambda?.VpcConfig?.SubnetIds).toEqual(subnets);
   });
 
-  it("is told the contract's variables and the operator's own, and no other", () => {
+  it("gets only the contract's environment variables and the operator's variables", () => {
     const { deadLetters, serversService: _forServers, ...shared } = ENVIRONMENT;
     const own = [...Object.values(shared), "POWERTOOLS_SERVICE_NAME"];
     if (name === "run-runbook") own.push(deadLetters);
@@ -76,7 +76,7 @@ describe.each(CORE_FUNCTIONS)("the function %s", (name) => {
     });
   });
 
-  it("is told the queues of the flows it sends hints to, and of no other", () => {
+  it("gets the queue URLs of only those flows to which the function sends hints", () => {
     const flows = FUNCTIONS[name].hintsTo.filter((flow) => !isServerFlow(flow));
     const urls = flows.map((flow) => [flow, `https://${flow}`] as const);
     const queues = Object.fromEntries(
@@ -266,7 +266,7 @@ describe("alarms that are on", () => {
       if (text.endsWith(`#${name}`)) expect(text).toMatch(new RegExp(`^${severity}\\. `, "i"));
   });
 
-  it("tell the configured topic, and the urgent topic if they are urgent, of the end as well", () => {
+  it("notify the configured topic on ALARM and OK, and urgent alarms also notify the urgent topic", () => {
     const { topicArn, urgentTopicArn } = config.alarms;
     for (const { AlarmDescription, AlarmActions, OKActions } of alarms) {
       const topics = /^Urgent/.test(AlarmDescription) ? [topicArn, urgentTopicArn] : [topicArn];
@@ -441,7 +441,7 @@ describe("cdk-nag", () => {
     expect(new Set(named)).toEqual(names);
   });
 
-  it("is told a reason, in a sentence, for everything it has to accept", () => {
+  it("gets a full sentence as the reason for every suppression", () => {
     const reasons = app.node
       .findAll()
       .flatMap(({ node }) => node.metadata)

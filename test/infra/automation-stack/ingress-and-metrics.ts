@@ -108,7 +108,7 @@ describe("ingress and metrics on an existing cluster", async () => {
     );
   });
 
-  it("Traefik and Prometheus look for Nomad's own services only where they are told to", () => {
+  it("Traefik and Prometheus discover Nomad-native services in no namespace by default", () => {
     const jobs = JSON.stringify(template.findResources("AWS::SSM::Parameter"));
     expect(jobs.match(/(?<=nomad_namespaces\W+)\[.*?\]/g)).toEqual(["[]", "[]"]);
   });

@@ -365,7 +365,7 @@ function wrapped(count: number): object[] {
 }
 
 describe("the policy of machines that wrapped values are for", () => {
-  it("has room for ten paths, each of which is in every statement of it", async () => {
+  it("fits IAM's size limit with ten paths in every statement", async () => {
     const template = await stackRotating(wrapped(10));
     const statements = managedStatements(template, "drover-wrapped");
     const document = { Version: "2012-10-17", Statement: statements };

@@ -183,7 +183,7 @@ describe("what an event starts", () => {
     expect(started(rules, { ...terminate, detail: launch.detail })).toEqual([]);
   });
 
-  it("the outcome of some work: only the function that tells people", () => {
+  it("an operation's outcome: only the function that sends notifications", () => {
     const outcome = { ...announced, source: "drover.outcome", "detail-type": "Outcome" };
     expect(started(rules, outcome)).toEqual([live("news")]);
   });

@@ -109,7 +109,7 @@ function userDataAgain(world: () => UserDataWorld): void {
       expect((await lookUp(token())).status).toBe(200);
     });
 
-    it("another introduction is another login and report, and both agents hear of it", async () => {
+    it("a new introduction causes a new login and report, and both agents load the new credentials", async () => {
       const { machine, boot, told, token } = await joined();
       const first = token();
       machine.introduce({ ...(await introductionBy(world().server)), consulToken: "another" });

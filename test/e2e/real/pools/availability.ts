@@ -176,7 +176,7 @@ inPool("full", "a node of a full pool keeps its work", async (run, [first = ""])
 
 inPool(
   "single",
-  "a single copy moves without a gap in a scale-in, and its count is restored",
+  "a single replica moves without downtime in a scale-in, and its count is restored",
   async (run) => {
     const job = await run("web");
     const [host = ""] = await job.hosts();
@@ -192,7 +192,7 @@ inPool(
 
 inPool(
   "packed",
-  "two copies on one node move one after the other",
+  "two replicas on one node move one after the other",
   async (run, [first = "", second = ""]) => {
     const job = await pools.without(second, () => run("packed-pair"));
     const seconds = await job.secondsDownWhile(async () => {
