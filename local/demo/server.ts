@@ -34,7 +34,7 @@ export const server: Story = {
 };
 
 async function loseServer(cluster: ServerCluster, narrator: Narrator): Promise<Ending> {
-  const first = cluster.members();
+  const first = cluster.serverIds();
   const id = first.at(-1) ?? "";
   const lost = follow(cluster, id, "server 3", narrator);
   await narrator.untilFinished(lost, "joined");
@@ -52,7 +52,7 @@ async function loseServer(cluster: ServerCluster, narrator: Narrator): Promise<E
   const removed = await secondsUntil("peers removed", () =>
     rafts.every(({ peers }) => !peers.has(id)),
   );
-  const findReplacement = () => cluster.members().find((each) => !first.includes(each));
+  const findReplacement = () => cluster.serverIds().find((each) => !first.includes(each));
   await narrator.until("a replacement is launched", () => findReplacement() !== undefined);
   const replacement = follow(cluster, findReplacement() ?? "", "replacement", narrator);
   const complete = await secondsUntil("three voters again", () => cluster.isComplete);

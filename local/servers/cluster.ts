@@ -89,20 +89,20 @@ export class ServerCluster extends ModelCluster {
     this.group = createServersGroup(this.aws, this.config, options.group);
   }
 
-  /** The ids of the group's instances whose lifecycle state begins like this, the oldest first. */
-  members(state = ""): string[] {
+  /** The instance ids of the servers whose lifecycle state starts with `state`, the oldest first. */
+  serverIds(state = ""): string[] {
     const all = [...this.group.members.values()];
     return all.flatMap((each) => (each.lifecycleState.startsWith(state) ? [each.instanceId] : []));
   }
 
   /** Whether the group is complete, and its servers and no others vote in all three and have a DNS record. */
   get isComplete(): boolean {
-    const ids = this.members("InService");
+    const ids = this.serverIds("InService");
     const areAll = (some: readonly string[]) =>
       some.length === ids.length && ids.every((id) => some.includes(id));
     return (
       ids.length === this.group.desiredCapacity &&
-      areAll(this.members()) &&
+      areAll(this.serverIds()) &&
       areAll([...this.aws.cloudMap.records.keys()]) &&
       Object.values(this.servers.rafts).every(
         (raft) =>

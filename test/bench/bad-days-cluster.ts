@@ -110,7 +110,7 @@ export class Day {
   async failZone(): Promise<void> {
     const { aws, machines } = this.world;
     const { zone } = aws.ec2.get(this.databaseHost);
-    const servers = this.world.members();
+    const servers = this.world.serverIds();
     const clients = aws.ec2.list().filter(({ id }) => !servers.includes(id) && machines.find(id));
     await Promise.all(clients.flatMap((each) => (each.zone === zone ? this.fail(each.id) : [])));
   }

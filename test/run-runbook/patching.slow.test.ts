@@ -83,7 +83,7 @@ describe("a bad image", () => {
       const world = new Patched({ servers: { patching: PATCHING } });
       world.publish(BAD);
       await world.clock.advance(OPENS_SECONDS - 60);
-      const old = world.members();
+      const old = world.serverIds();
       expect((await world.ended("servers")).patch?.verdict).toBe("rejected");
       expect(world.launches("servers")).toBe(OLD);
       expect(world.said((await world.ended()).id)).toContain(
@@ -91,7 +91,7 @@ describe("a bad image", () => {
       );
       await world.settle();
       expect(world.imagesOf("servers")).toEqual([OLD, OLD, OLD]);
-      expect(world.members().filter((id) => old.includes(id)).length).toBeGreaterThanOrEqual(2);
+      expect(world.serverIds().filter((id) => old.includes(id)).length).toBeGreaterThanOrEqual(2);
       expect(world.groupOf("default").launchTemplate.latest).toBe(1);
     });
 

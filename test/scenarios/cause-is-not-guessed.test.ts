@@ -292,7 +292,7 @@ outsideGate(() => {
 
   it("a quorum that is lost for good names the recovery", async () => {
     const { world, mailsWithin } = await created(SHIPPED.production());
-    for (const id of world.members().slice(1)) world.aws.ec2.terminate(id);
+    for (const id of world.serverIds().slice(1)) world.aws.ec2.terminate(id);
     expect((await mailsWithin(8))[0]).toMatch(/lost for good.*\n\ndrover recover/);
   });
 

@@ -71,7 +71,7 @@ const INCIDENTS: Record<string, Incident> = {
     hasThreeZones: true,
     strike({ world, nomad }) {
       if (!world.servers) return stopFollowers(nomad);
-      const stopped = world.members().slice(1);
+      const stopped = world.serverIds().slice(1);
       for (const id of stopped) world.servers.rafts.nomad.stop(id);
       return () => stopped.map((id) => world.servers.rafts.nomad.start(id, 3));
     },

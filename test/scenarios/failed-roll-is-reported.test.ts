@@ -96,7 +96,7 @@ outsideGate(() => {
     world.roll();
     await clock.until(() => world.alarmStates("launches-failing").length > 0, 3_600);
     servers.broken = [];
-    aws.autoScaling.terminateInstance(world.members()[0], false);
+    aws.autoScaling.terminateInstance(world.serverIds()[0], false);
     await clock.advance(1_200);
     expect(world.alarmStates("launches-failing")).toEqual(["ALARM", "OK"]);
   });

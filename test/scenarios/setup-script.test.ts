@@ -107,7 +107,7 @@ outsideGate(() => {
     world.group.launchTemplate.latest += 1;
     expect((await roll(world, world.group.name)).why).toContain(WORDS);
     await world.clock.advance(900);
-    expect(world.members("InService")).toEqual(old);
+    expect(world.serverIds("InService")).toEqual(old);
     expect(old).toContain(world.leader);
     expect(world.alarmStates("setup-failing")).toEqual(["ALARM"]);
   });

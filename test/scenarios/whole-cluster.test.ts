@@ -6,7 +6,7 @@ it("the cluster from drover init heals, grows and rolls its servers at the same 
   const notifications = `notifications: { slack: { tokenSecret: slack, channel: ${SLACK_CHANNEL} } }`;
   const world = await WholeCluster.deployed(`${SHIPPED.init()}\n${notifications}`);
   const [client] = world.serving();
-  const [server] = world.members();
+  const [server] = world.serverIds();
 
   await world.killAgent(client, "nomad");
   world.nomad.registerJob({ id: "web", count: 3, distinctHosts: true });
@@ -16,7 +16,7 @@ it("the cluster from drover init heals, grows and rolls its servers at the same 
   expect(world.history(client).join("\n")).toContain("recovered after a restart");
   expect(world.nomad.serving("web")).toHaveLength(3);
   expect(world.runs).toMatchObject([{ outcome: "done" }]);
-  expect(world.members()).not.toContain(server);
+  expect(world.serverIds()).not.toContain(server);
   expect(world.slack.messages.size).toBeGreaterThan(0);
 });
 
@@ -25,7 +25,7 @@ it("examples/production.yaml gets its servers and pools, and its scheduled funct
   world.counted.clear();
   await world.clock.advance(900);
 
-  expect(world.members("InService")).toHaveLength(3);
+  expect(world.serverIds("InService")).toHaveLength(3);
   expect(["default", "ingress", "batch"].map((pool) => world.serving(pool).length)).toEqual([
     3, 3, 0,
   ]);

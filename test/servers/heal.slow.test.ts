@@ -28,7 +28,7 @@ async function complaints(world: Servers, now = world.clock.now()): Promise<stri
 }
 
 async function expectReplaced(world: Servers, ids: string[], withinSeconds: number) {
-  const areGone = () => world.members().every((id) => !ids.includes(id));
+  const areGone = () => world.serverIds().every((id) => !ids.includes(id));
   await world.clock.until(areGone, withinSeconds);
   expect(areGone(), world.history().join("\n")).toBe(true);
   await world.settle();
@@ -47,7 +47,7 @@ function damage(world: Servers, id: string, product = "nomad"): void {
 describe("a server that does not work", () => {
   it("leaves the name, is named by the doctor and is replaced when its disk is full", async () => {
     const world = await Servers.started();
-    const [id, ...others] = world.members();
+    const [id, ...others] = world.serverIds();
     await world.clock.advance(60);
     expect(await complaints(world)).toEqual([]);
     world.servers.fillDisk(id);
@@ -66,7 +66,7 @@ describe("a server that does not work", () => {
 
   it("leaves the name when its Vault is unsealed but does not reach the active one", async () => {
     const world = await Servers.started();
-    const [first, second, id] = world.members();
+    const [first, second, id] = world.serverIds();
     world.servers.cutOff.add(id);
     await world.clock.advance(70);
     expect(inName(world)).toEqual([first, second]);
@@ -74,32 +74,32 @@ describe("a server that does not work", () => {
 
   it.each(PRODUCTS)("gets only its %s restarted, and is kept if that helps", async (product) => {
     const world = await Servers.started();
-    const old = world.members();
+    const old = world.serverIds();
     const id = world.leader;
     world.servers.rafts[product].stop(id);
     await world.clock.advance(240);
     expect(restarts(world)).toEqual([`${id} ${product}`]);
     expect(world.record(id)?.finished?.outcome).toBe("recovered");
-    expect([world.members(), inName(world)]).toEqual([old, old]);
+    expect([world.serverIds(), inName(world)]).toEqual([old, old]);
   });
 
   it.each(["answers 500", "hangs"])("gets its active Vault restarted if that %s", async (how) => {
     const world = await Servers.started();
-    const old = world.members();
+    const old = world.serverIds();
     const id = world.servers.rafts.vault.leader;
     world.servers.wedged.set(id, how);
     await world.clock.advance(240);
     expect(restarts(world)).toEqual([`${id} vault`]);
     expect(await complaints(world)).toEqual([]);
-    expect([world.members(), world.servers.lostByDrover]).toEqual([old, []]);
+    expect([world.serverIds(), world.servers.lostByDrover]).toEqual([old, []]);
   });
 
   const whileReplacing = (isActive: boolean) => async (world, active) => {
     retire(
       world,
-      world.members().find((id) => (id === active) === isActive),
+      world.serverIds().find((id) => (id === active) === isActive),
     );
-    await world.clock.until(() => world.members().length === 4, 600);
+    await world.clock.until(() => world.serverIds().length === 4, 600);
   };
   it.each([
     ["another server is being replaced", whileReplacing(false)],
@@ -134,7 +134,7 @@ describe("a server that does not work", () => {
 
   it("is not restarted again at once when its agent dies again", async () => {
     const world = await Servers.started();
-    const [id] = world.members();
+    const [id] = world.serverIds();
     for (const _ of [1, 2]) {
       world.servers.rafts.nomad.stop(id);
       await world.clock.advance(200);
@@ -144,7 +144,7 @@ describe("a server that does not work", () => {
 
   it("gets a failing agent restarted with a backoff while it can't be replaced", async () => {
     const world = await Servers.started();
-    const [id] = world.members();
+    const [id] = world.serverIds();
     world.group.members.get(id).protectedFromScaleIn = true;
     damage(world, id);
     await world.clock.advance(1_800);
@@ -157,18 +157,18 @@ describe("a server that does not work", () => {
     ["AWS is going to retire it", retire],
   ])("is replaced when %s", async (_when, happen) => {
     const world = await Servers.started();
-    const [id, ...others] = world.members();
+    const [id, ...others] = world.serverIds();
     happen(world, id);
     await expectReplaced(world, [id], 720);
     expect(restarts(world)).toHaveLength(happen === damage ? 1 : 0);
-    expect(world.members()).toEqual(expect.arrayContaining(others));
+    expect(world.serverIds()).toEqual(expect.arrayContaining(others));
   });
 
   it("is kept if it recovers before its replacement is in service", async () => {
     const world = await Servers.started();
-    const old = world.members();
+    const old = world.serverIds();
     world.servers.fillDisk(old[0]);
-    await world.clock.until(() => world.members().length === 4, 300);
+    await world.clock.until(() => world.serverIds().length === 4, 300);
     world.servers.fullDisks.clear();
     await world.clock.advance(15);
     expect(world.history(old[0])).toContain("told Auto Scaling to keep the server");
@@ -176,7 +176,7 @@ describe("a server that does not work", () => {
 
   it("is kept only once when its disk hovers at the limit", async () => {
     const world = await Servers.started();
-    const [id] = world.members();
+    const [id] = world.serverIds();
     for (const count of [1, 2]) {
       world.servers.fillDisk(id);
       await world.clock.until(() => orders(world).length === count, 300);
@@ -193,7 +193,7 @@ describe("a server that does not work", () => {
     [6, "replaced"],
   ])("that has %i short faults within a day is %s", async (faults, fate) => {
     const world = await Servers.started();
-    const [, id] = world.members();
+    const [, id] = world.serverIds();
     for (let count = 0; count < faults; count++) {
       world.servers.cutOff.add(id);
       await world.clock.until(() => world.record(id)?.waiting !== undefined, 120);
@@ -201,13 +201,13 @@ describe("a server that does not work", () => {
       await world.clock.advance(120);
     }
     await world.settle();
-    expect(world.members().includes(id) ? "kept" : "replaced").toBe(fate);
+    expect(world.serverIds().includes(id) ? "kept" : "replaced").toBe(fate);
     expect([restarts(world), world.servers.lostByDrover]).toEqual([[], []]);
   });
 
   it("keeps an operator's mark although it recovers", async () => {
     const world = await Servers.started();
-    const [id] = world.members();
+    const [id] = world.serverIds();
     world.servers.fillDisk(id);
     await world.clock.until(() => world.record(id)?.flow === "drain-server", 120);
     world.aws.autoScaling.setInstanceHealth(id, false, false);
@@ -219,11 +219,11 @@ describe("a server that does not work", () => {
   it("is replaced wherever the functions die", async () => {
     const repair = async (call?: number) => {
       const world = await Servers.started();
-      const [id] = world.members();
+      const [id] = world.serverIds();
       const before = world.crashes.calls;
       if (call) world.crashes.dieIn(call);
       world.servers.fillDisk(id);
-      await world.clock.until(() => world.members().length === 4, 900);
+      await world.clock.until(() => world.serverIds().length === 4, 900);
       const calls = world.crashes.calls - before;
       await expectReplaced(world, [id], 900);
       return calls;
@@ -237,7 +237,7 @@ describe("a replacement that can't join, but votes in Vault", () => {
   /** Launches one server without Consul. @returns its id, once Vault has made it a voter. */
   async function brokenReplacement(world: Servers) {
     const { vault } = world.servers.rafts;
-    const known = world.members();
+    const known = world.serverIds();
     const find = () => vault.voters.find((id) => !known.includes(id));
     world.servers.broken = ["consul"];
     await world.clock.until(() => find() !== undefined, 900);
@@ -249,19 +249,19 @@ describe("a replacement that can't join, but votes in Vault", () => {
     "leaves although two failed servers wait for it (launching first: %s)",
     async (launchesFirst) => {
       const world = await Servers.started({ group: { launchesFirst } });
-      const [healthy, ...failed] = world.members();
+      const [healthy, ...failed] = world.serverIds();
       for (const id of failed) world.servers.fillDisk(id);
       await world.clock.until(() => world.servers.rafts.vault.voters.length === 4, 900);
       const broken = await brokenReplacement(world);
       await expectReplaced(world, [...failed, broken], 3_600);
-      expect(world.members()).toContain(healthy);
+      expect(world.serverIds()).toContain(healthy);
     },
   );
 
   it("costs no Vault peer that recovers within five minutes", async () => {
     const world = await Servers.started({ group: { launchesFirst: false } });
     const { servers } = world;
-    const [, ...failed] = world.members();
+    const [, ...failed] = world.serverIds();
     for (const id of failed) servers.fillDisk(id);
     await world.clock.until(() => servers.rafts.vault.voters.length === 4, 900);
     const broken = await brokenReplacement(world);
@@ -276,19 +276,19 @@ describe("a replacement that can't join, but votes in Vault", () => {
 
   it("does not block the repair of the server whose vote it makes up for", async () => {
     const world = await Servers.started();
-    const [healthy, failed, lost] = world.members();
+    const [healthy, failed, lost] = world.serverIds();
     world.aws.ec2.terminate(lost);
     const broken = await brokenReplacement(world);
     damage(world, failed, "vault");
     await expectReplaced(world, [failed, broken], 3_600);
-    expect(world.members()).toContain(healthy);
+    expect(world.serverIds()).toContain(healthy);
   });
 });
 
 describe("the limits of healing", () => {
   it("restarts nothing while all agents are away, and keeps all in the name", async () => {
     const world = await Servers.started();
-    const old = world.members();
+    const old = world.serverIds();
     for (const id of old) for (const product of PRODUCTS) world.servers.rafts[product].stop(id);
     await world.clock.advance(720);
     expect(inName(world)).toEqual(old);
@@ -302,7 +302,7 @@ describe("the limits of healing", () => {
       await world.clock.advance(45);
     }
     await world.settle();
-    expect([world.members(), restarts(world)]).toEqual([old, []]);
+    expect([world.serverIds(), restarts(world)]).toEqual([old, []]);
   });
 
   it.each([
@@ -310,10 +310,10 @@ describe("the limits of healing", () => {
     ["are all to be retired", (world, id) => retire(world, id)],
   ])("replaces servers one at a time that %s", async (_what, happen) => {
     const world = await Servers.started();
-    const old = world.members();
+    const old = world.serverIds();
     let most = 0;
     world.aws.ec2.onStateChange(() => {
-      most = Math.max(most, world.members("Pending").length);
+      most = Math.max(most, world.serverIds("Pending").length);
     });
     for (const [n, id] of old.entries()) happen(world, id, n);
     await expectReplaced(world, old, 2_400);
@@ -322,7 +322,7 @@ describe("the limits of healing", () => {
 
   it("does not restart agents by an order that has waited for a reboot", async () => {
     const world = await Servers.started();
-    const [, id, other] = world.members();
+    const [, id, other] = world.serverIds();
     world.servers.rafts.consul.stop(id);
     await world.clock.until(() => world.record(id)?.progress.heal?.condition !== undefined, 120);
     await world.clock.advance(52);
@@ -336,7 +336,7 @@ describe("the limits of healing", () => {
 
   it.each(PRODUCTS)("does not restart an unreachable %s whose vote is needed", async (product) => {
     const world = await Servers.started();
-    const [, id, dead] = world.members();
+    const [, id, dead] = world.serverIds();
     world.servers.unreachable.add(id);
     await world.clock.until(() => world.record(id)?.progress.heal?.condition !== undefined, 120);
     damage(world, dead, product);
@@ -348,11 +348,11 @@ describe("the limits of healing", () => {
   it("does not restart an active Vault that the quorum needs", async () => {
     const world = await Servers.started();
     const { vault } = world.servers.rafts;
-    const old = world.members();
+    const old = world.serverIds();
     world.servers.wedged.set(vault.leader, "answers 500");
     vault.stop(old.find((id) => id !== vault.leader));
     await world.clock.advance(720);
-    expect([world.members(), restarts(world)]).toEqual([old, []]);
+    expect([world.serverIds(), restarts(world)]).toEqual([old, []]);
   });
 
   it("opens the circuit breaker when the replacements fail too", async () => {
@@ -363,18 +363,18 @@ describe("the limits of healing", () => {
     const second = world.leader;
     retire(world, second);
     await world.clock.advance(600);
-    expect(world.members()).toEqual([second]);
+    expect(world.serverIds()).toEqual([second]);
     expect(world.record(second)?.waiting?.why).toContain("the circuit breaker is open");
     expect(world.counted).toContain(METRICS.healBreakerOpen);
   });
 
   it("does not launch one replacement after another", async () => {
     const world = await Servers.started();
-    const old = world.members();
+    const old = world.serverIds();
     world.servers.broken = ["vault"];
     retire(world, old[0]);
     await world.clock.advance(2_700);
-    expect(world.members()).toEqual(old);
+    expect(world.serverIds()).toEqual(old);
     expect(world.record(old[0])?.waiting?.why).toContain("since the last attempt failed");
     expect(world.counted).toContain(METRICS.heldOff);
     await world.clock.advance(3 * 3_600);
@@ -383,7 +383,7 @@ describe("the limits of healing", () => {
 
   it("replaces a server that a roll has abandoned without requesting a replacement", async () => {
     const world = await Servers.started();
-    const [, id, other] = world.members();
+    const [, id, other] = world.serverIds();
     world.group.members.get(other).protectedFromScaleIn = true;
     damage(world, other);
     world.roll();
@@ -397,7 +397,7 @@ describe("the limits of healing", () => {
 
   it("does not pause the repair of a server for a roll that took over before the order", async () => {
     const world = await Servers.started({ count: 5 });
-    const [other, id] = world.members();
+    const [other, id] = world.serverIds();
     world.servers.fillDisk(id);
     await world.clock.until(() => world.record(id)?.progress.replacedAt !== undefined, 300);
     world.group.members.get(other).protectedFromScaleIn = true;
@@ -411,7 +411,7 @@ describe("the limits of healing", () => {
 
   it("rolls a faulty server while a terminating one waits for its repair", async () => {
     const world = await Servers.started({ count: 5 });
-    const [leaving, id] = world.members();
+    const [leaving, id] = world.serverIds();
     world.servers.fillDisk(id);
     world.aws.autoScaling.terminateInstance(leaving, false);
     await world.clock.advance(45);
@@ -436,10 +436,10 @@ describe("the limits of healing", () => {
     ],
   ])("leaves a server alone that %s", async (_what, happen) => {
     const world = await Servers.started();
-    const old = world.members();
+    const old = world.serverIds();
     happen(world, old[1]);
     await world.clock.advance(600);
-    expect([world.members(), restarts(world)]).toEqual([old, []]);
+    expect([world.serverIds(), restarts(world)]).toEqual([old, []]);
   });
 });
 
@@ -452,7 +452,7 @@ it("the doctor does not take an old check for the present", async () => {
 
 it("a server is replaced before a scheduled reboot, for which Auto Scaling would end it", async () => {
   const world = await Servers.started();
-  const [id] = world.members();
+  const [id] = world.serverIds();
   retire(world, id, "system-reboot");
   await expectReplaced(world, [id], 900);
 });

@@ -29,7 +29,7 @@ describe("the agents of the only server", () => {
     expect(world.aws.runCommand.list().map(({ parameters }) => parameters.Units)).toEqual([
       [product],
     ]);
-    expect([world.members(), world.servers.lostByDrover]).toEqual([[id], []]);
+    expect([world.serverIds(), world.servers.lostByDrover]).toEqual([[id], []]);
   });
 
   it("Vault is restarted when it fails all requests", async () => {
@@ -43,14 +43,14 @@ describe("the agents of the only server", () => {
     const { world, id } = await onlyServer();
     world.servers.sealed.add(id);
     await world.clock.advance(HOUR / 2);
-    expect([world.members(), world.aws.runCommand.list()]).toEqual([[id], []]);
+    expect([world.serverIds(), world.aws.runCommand.list()]).toEqual([[id], []]);
   });
 
   it("are left alone while none can be reached, and EC2 sees no fault", async () => {
     const { world, id } = await onlyServer();
     world.servers.unreachable.add(id);
     await world.clock.advance(HOUR / 2);
-    expect([world.members(), world.aws.runCommand.list()]).toEqual([[id], []]);
+    expect([world.serverIds(), world.aws.runCommand.list()]).toEqual([[id], []]);
   });
 });
 
@@ -84,7 +84,7 @@ describe("the host of the only server", () => {
     expect(saved.Tags.map(({ Key }) => Key).join()).not.toMatch(/expire/);
     // The servers' name leads first-start to the empty replacement.
     await world.clock.advance(120);
-    expect([...world.aws.cloudMap.records.keys()]).toEqual(world.members("Pending"));
+    expect([...world.aws.cloudMap.records.keys()]).toEqual(world.serverIds("Pending"));
     world.servers.isSetUp = true;
     await world.settle();
     expect(world.history(id).at(-1)).toContain(saved.SnapshotId);

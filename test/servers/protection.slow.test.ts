@@ -7,10 +7,10 @@ const protectedOf = ({ group }: Servers) =>
 
 /** A roll is stopped while its first replacement is launching. */
 async function takenBack(world: Servers, broken = ["consul"]) {
-  const old = world.members();
+  const old = world.serverIds();
   world.servers.broken = broken;
   world.roll({ id: "ROLL-1" });
-  await world.clock.until(() => world.members("Pending").length > 0, 300);
+  await world.clock.until(() => world.serverIds("Pending").length > 0, 300);
   world.ask("Stop Run", { run: "ROLL-1" });
   await world.clock.until(
     () => [...world.group.members.values()].every(({ healthy }) => healthy),
@@ -29,7 +29,7 @@ it.each([
     const world = await Servers.started();
     const old = await takenBack(world, broken);
     await world.clock.advance(1_500);
-    expect(world.members()).toEqual(old);
+    expect(world.serverIds()).toEqual(old);
     expect(protectedOf(world)).toEqual([]);
   },
 );
@@ -51,7 +51,7 @@ it("the next roll does not skip the servers that Drover protects", async () => {
   world.roll({ id: "ROLL-2" });
   await world.clock.until(() => world.runs.some(({ run }) => run === "ROLL-2"), 7_200);
   expect(world.runs.at(-1).outcome).toBe("done");
-  expect(world.members().filter((id) => old.includes(id))).toEqual([]);
+  expect(world.serverIds().filter((id) => old.includes(id))).toEqual([]);
 });
 
 it("a protected server with a fault is replaced, and nobody is asked to remove the protection", async () => {
@@ -61,7 +61,7 @@ it("a protected server with a fault is replaced, and nobody is asked to remove t
   world.servers.broken = [];
   const notBefore = new Date(+world.clock.now() + 86_400_000);
   world.aws.ec2.schedule(faulty, { code: "instance-retirement", notBefore });
-  await world.clock.until(() => !world.members().includes(faulty), 3_600);
+  await world.clock.until(() => !world.serverIds().includes(faulty), 3_600);
   expect(world.history(faulty).join()).not.toContain("remove the protection");
 });
 
@@ -70,13 +70,13 @@ it("the protection does not keep a group from its lower size", async () => {
   await takenBack(world);
   world.aws.autoScaling.updateGroup(world.group.name, { min: 1, desired: 1 });
   await world.clock.advance(1_500);
-  expect(world.members("InService")).toHaveLength(1);
+  expect(world.serverIds("InService")).toHaveLength(1);
 });
 
 it("a pause keeps the protection", async () => {
   const world = await Servers.started();
   const old = await takenBack(world);
-  await world.clock.until(() => world.members("Pending").length === 0, 1_500);
+  await world.clock.until(() => world.serverIds("Pending").length === 0, 1_500);
   world.turn("pause");
   await world.clock.advance(300);
   expect(protectedOf(world)).toEqual(old);

@@ -33,7 +33,7 @@ async function drover(world: Servers, options = {}) {
 
 async function withoutMajority(count = 3) {
   const world = await Servers.started({ count });
-  const survivors = world.members();
+  const survivors = world.serverIds();
   for (const id of survivors.splice(0, (count + 1) / 2)) world.aws.ec2.terminate(id);
   await world.clock.advance(300);
   return { world, survivors };
@@ -51,7 +51,7 @@ it.each([3, 5])(
 
     await drover(world);
     await world.settle();
-    expect(world.members()).toEqual(expect.arrayContaining(survivors));
+    expect(world.serverIds()).toEqual(expect.arrayContaining(survivors));
     expect(Object.values(world.servers.rafts).map(({ foundings }) => foundings)).toEqual([1, 1, 1]);
     expect(await problems(world)).toBe("");
   },
@@ -62,7 +62,7 @@ it("recovers the only server, if its replacement is lost as a second voter", asy
   const { rafts } = world.servers;
   world.aws.autoScaling.terminateInstance(world.leader, false);
   await world.clock.until(() => rafts.vault.voters.length === 2, 600);
-  world.aws.ec2.terminate(world.members("Pending")[0]);
+  world.aws.ec2.terminate(world.serverIds("Pending")[0]);
   await world.clock.advance(600);
   expect(rafts.vault.hasQuorum).toBe(false);
   await drover(world);
@@ -105,7 +105,7 @@ it.each([
   ],
 ])("is neither advised nor carried out when %s", async (_when, happen, why) => {
   const world = await Servers.started();
-  happen(world, world.members());
+  happen(world, world.serverIds());
   await world.clock.advance(180);
   expect(await problems(world)).not.toContain("drover recover");
   await expect(drover(world)).rejects.toThrow(why);

@@ -14,7 +14,7 @@ it.each(gateRow([3, 1]))(
     const world = await Servers.started({ count });
     const { aws, clock, servers, group } = world;
     const { consul, nomad, vault } = servers.rafts;
-    const ids = world.members();
+    const ids = world.serverIds();
     for (const id of ids) {
       servers.damaged.add(id);
       nomad.stop(id);
@@ -46,7 +46,7 @@ it.each(gateRow([3, 1]))(
 
     await world.settle();
     await clock.advance(900);
-    expect(world.members("InService")).toEqual(ids);
+    expect(world.serverIds("InService")).toEqual(ids);
     expect([consul, nomad, vault].map(({ foundings }) => foundings)).toEqual([1, 1, 1]);
   },
 );

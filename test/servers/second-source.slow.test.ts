@@ -23,7 +23,7 @@ it.each(PRODUCTS)(
   "a server stays while %s calls another one unhealthy whose agent answers",
   async (product) => {
     const world = await Servers.started();
-    const [leaving, lagging] = world.members();
+    const [leaving, lagging] = world.serverIds();
     const catchUp = showOtherwise(world.servers.rafts[product], (peers) =>
       peers.map((peer) => (peer.name === lagging ? { ...peer, healthy: false } : peer)),
     );
@@ -31,11 +31,11 @@ it.each(PRODUCTS)(
     world.group.members.get(lagging).protectedFromScaleIn = true;
     world.aws.autoScaling.terminateInstance(leaving, false);
     await world.clock.advance(600);
-    expect(world.members("Terminating:Wait")).toEqual([leaving]);
+    expect(world.serverIds("Terminating:Wait")).toEqual([leaving]);
     expect(world.servers.rafts[product].voters).toContain(leaving);
     catchUp();
     await world.settle();
-    expect(world.members()).not.toContain(leaving);
+    expect(world.serverIds()).not.toContain(leaving);
   },
 );
 
@@ -58,12 +58,12 @@ it.each([1, 3])(
   "a roll to a broken image keeps all %i voters, even if Auto Scaling ends a server first and for good",
   async (count) => {
     const world = await Servers.started({ count, group: { launchesFirst: false } });
-    const old = world.members();
+    const old = world.serverIds();
     world.servers.broken = ["consul"];
     world.roll();
     // Two successors are given up in that time, and the order of the roll runs out.
     await world.clock.advance(2_100);
-    expect(world.members("Terminating:Wait").filter((id) => old.includes(id))).toHaveLength(1);
+    expect(world.serverIds("Terminating:Wait").filter((id) => old.includes(id))).toHaveLength(1);
     const rafts = Object.values(world.servers.rafts);
     for (const raft of rafts)
       expect(raft.voters.filter((id) => raft.isUp(id))).toEqual(expect.arrayContaining(old));

@@ -25,14 +25,14 @@ describe("a new server", () => {
   it("is in the name and stays alive for as long as the first start takes", async () => {
     const world = new Servers();
     world.servers.isSetUp = false;
-    const first = world.members();
+    const first = world.serverIds();
     await world.clock.advance(LONGER_THAN_A_HOOK);
-    expect(world.members("Pending:Wait")).toEqual(first);
+    expect(world.serverIds("Pending:Wait")).toEqual(first);
     expect(inName(world)).toEqual(first);
     expect(world.counted).toContain(METRICS.serverHeldUp);
     world.servers.isSetUp = true;
     await world.settle();
-    expect(world.members("InService")).toEqual(first);
+    expect(world.serverIds("InService")).toEqual(first);
     expect(world.journal.filter(({ flow }) => flow !== "join-server")).toEqual([]);
   });
 
@@ -44,7 +44,7 @@ describe("a new server", () => {
       .spyOn(parameters, "find")
       .mockImplementation((name) => (name.endsWith("/introduction") ? undefined : find(name)));
     world.aws.autoScaling.setInstanceHealth(world.leader, false);
-    const launching = () => world.members("Pending:Wait")[0];
+    const launching = () => world.serverIds("Pending:Wait")[0];
     await world.clock.until(
       () => launching() && world.record(launching())?.progress.join?.introduced,
       300,
@@ -55,7 +55,7 @@ describe("a new server", () => {
     withoutNetwork.mockRestore();
     recover();
     await world.settle();
-    expect(world.members("InService")).toContain(id);
+    expect(world.serverIds("InService")).toContain(id);
     expectUnharmed(world);
   });
 
@@ -75,7 +75,7 @@ describe("a new server", () => {
   it("is replaced at the first start if an agent does not run", async () => {
     const world = new Servers({ count: 1 });
     world.servers.broken = ["nomad"];
-    const [bad = ""] = world.members();
+    const [bad = ""] = world.serverIds();
     await world.clock.advance(300);
     const reason = "drover: nomad refuses its configuration: unexpected keys colour";
     world.aws.ec2.consoles.append(bad, `${reason}\n`);
@@ -92,17 +92,17 @@ describe("a new server", () => {
       world.servers.broken = ["nomad"];
       await world.clock.advance(300);
       world.servers.broken = [];
-      for (const id of world.members()) release(world, id);
+      for (const id of world.serverIds()) release(world, id);
       await world.settle();
     },
   );
 
   it("starts no second cluster while all servers are stopped", async () => {
     const world = await Servers.started();
-    const old = world.members();
+    const old = world.serverIds();
     for (const id of old) world.aws.ec2.stop(id);
     await world.clock.advance(600);
-    expect(world.members("Pending")).toHaveLength(3);
+    expect(world.serverIds("Pending")).toHaveLength(3);
     expect(rafts(world).map(({ foundings }) => foundings)).toEqual([1, 1, 1]);
     for (const id of old) world.aws.ec2.start(id);
     await world.settle();
@@ -111,12 +111,12 @@ describe("a new server", () => {
 
   it("replaces one whose Vault is unsealed but does not reach the others", async () => {
     const world = await Servers.started();
-    const [id = ""] = world.members();
+    const [id = ""] = world.serverIds();
     world.servers.rafts.vault.transfer();
     world.servers.cutOff.add(id);
     world.aws.autoScaling.setInstanceHealth(id, false, false);
     await world.clock.advance(600);
-    expect(world.members()).not.toContain(id);
+    expect(world.serverIds()).not.toContain(id);
     expect(world.counted).not.toContain(METRICS.serversWithoutLeader);
   });
 
@@ -124,10 +124,10 @@ describe("a new server", () => {
     "that votes in only two products is given up without harm to %i",
     async (count) => {
       const world = await Servers.started({ count });
-      const old = world.members();
+      const old = world.serverIds();
       world.servers.broken = ["vault"];
       release(world, world.leader);
-      const [bad = ""] = world.members("Pending");
+      const [bad = ""] = world.serverIds("Pending");
       await world.clock.advance(600);
       expect(inName(world)).not.toContain(bad);
       await world.clock.advance(600);
@@ -145,7 +145,7 @@ describe("a server that dies", () => {
     ["the leader", 0],
   ])("is out of raft and the name within 10 s, and is replaced: %s", async (_who, index) => {
     const world = await Servers.started();
-    const id = world.members()[index] ?? "";
+    const id = world.serverIds()[index] ?? "";
     expect(id === world.leader).toBe(index === 0);
     world.aws.ec2.terminate(id);
     await world.clock.advance(10);
@@ -183,7 +183,7 @@ describe("a server that dies", () => {
     const id = world.leader;
     world.servers.rafts.vault.stop(id);
     await world.clock.advance(125);
-    expect(inName(world)).toEqual(world.members().filter((each) => each !== id));
+    expect(inName(world)).toEqual(world.serverIds().filter((each) => each !== id));
     expect(world.counted).toContain(METRICS.serversDegraded);
   });
 
@@ -191,31 +191,31 @@ describe("a server that dies", () => {
     "gets replacements that wait for the restore when all %i servers are lost",
     async (count) => {
       const world = await Servers.started({ count });
-      for (const id of world.members()) world.aws.ec2.terminate(id);
+      for (const id of world.serverIds()) world.aws.ec2.terminate(id);
       world.servers.isSetUp = false;
       await world.clock.advance(180);
-      const successors = world.members("Pending");
+      const successors = world.serverIds("Pending");
       expect(inName(world)).toEqual(successors);
       await world.clock.advance(1_500);
       world.servers.isSetUp = true;
       await world.settle();
-      expect(world.members()).toEqual(successors);
+      expect(world.serverIds()).toEqual(successors);
     },
   );
 
   it("does not cost the last server that holds the data when the quorum is lost", async () => {
     const world = await Servers.started();
-    const [last = "", ...lost] = world.members();
+    const [last = "", ...lost] = world.serverIds();
     for (const id of lost) world.aws.ec2.terminate(id);
     release(world, last);
     await world.clock.advance(LONGER_THAN_A_HOOK);
-    expect(world.members("Terminating:Wait")).toEqual([last]);
+    expect(world.serverIds("Terminating:Wait")).toEqual([last]);
     expect(inName(world)).toEqual([last]);
     expect(world.counted).toContain(METRICS.serversWithoutLeader);
-    const successors = world.members("Pending");
+    const successors = world.serverIds("Pending");
     world.aws.ec2.terminate(last);
     await world.settle();
-    expect(world.members()).toEqual(successors);
+    expect(world.serverIds()).toEqual(successors);
   });
 
   it("has its replacement replaced too, if the replacement was joining the only server", async () => {
@@ -250,7 +250,7 @@ describe("a server that Auto Scaling ends", () => {
 
   it("waits for its turn when all are ended at once", async () => {
     const world = await Servers.started();
-    for (const id of world.members()) release(world, id);
+    for (const id of world.serverIds()) release(world, id);
     await world.settle();
     const order = world.journal.filter(
       ({ flow, text }) =>
@@ -264,7 +264,7 @@ describe("a server that Auto Scaling ends", () => {
 
   it("stays while another one's agent is dead, though autopilot calls it healthy", async () => {
     const world = await Servers.started();
-    const [id = "", other = ""] = world.members();
+    const [id = "", other = ""] = world.serverIds();
     release(world, id);
     await world.clock.until(() => world.record(id)?.progress.slot !== undefined, 600);
     world.servers.damaged.add(other);
@@ -298,7 +298,7 @@ describe("a server that Auto Scaling ends", () => {
   // The order comes before or after the election.
   it.each([5, 6])("is not stopped by an old order after a reboot at %i s", async (seconds) => {
     const world = await Servers.started({ count: 3 });
-    const [id, other] = world.members().filter((each) => each !== world.leader);
+    const [id, other] = world.serverIds().filter((each) => each !== world.leader);
     world.aws.managedNodes.stopAgent(id);
     release(world, id);
     await world.clock.until(() => world.record(id)?.progress.retiredAt !== undefined, 900);
@@ -315,7 +315,7 @@ describe("a server that Auto Scaling ends", () => {
   ])("keeps or gets back the quorum when the leader stops %s", async (_when, after, within) => {
     const world = await Servers.started();
     const { leader } = world;
-    const [id = ""] = world.members().filter((each) => each !== leader);
+    const [id = ""] = world.serverIds().filter((each) => each !== leader);
     const { runCommand } = world.aws;
     const send = runCommand.send.bind(runCommand);
     runCommand.send = (input) => {
@@ -351,18 +351,18 @@ describe("a server that Auto Scaling ends", () => {
     await world.clock.advance(1_200);
     world.aws.ec2.start(id);
     await world.settle();
-    expect(world.members()).not.toContain(id);
+    expect(world.serverIds()).not.toContain(id);
     expectUnharmed(world);
   });
 
   it.each(["pause", "observe"] as const)("is held, and nothing else, in mode %s", async (mode) => {
     const world = await Servers.started();
-    const old = world.members();
+    const old = world.serverIds();
     world.turn(mode);
     await world.clock.advance(10);
     release(world, world.leader);
     await world.clock.advance(LONGER_THAN_A_HOOK);
-    expect(world.members()).toHaveLength(4);
+    expect(world.serverIds()).toHaveLength(4);
     expect([inName(world), world.servers.rafts.consul.voters]).toEqual([old, old]);
     world.turn("act");
     await world.settle();
@@ -372,7 +372,7 @@ describe("a server that Auto Scaling ends", () => {
     const world = await Servers.started();
     world.aws.autoScaling.updateGroup(world.group.name, { min: 0, max: 0 });
     await world.clock.advance(120);
-    expect([world.members(), inName(world)]).toEqual([[], []]);
+    expect([world.serverIds(), inName(world)]).toEqual([[], []]);
   });
 
   it("keeps the data of a single server wherever the functions die", async () => {
@@ -405,14 +405,14 @@ describe("Roll Group", () => {
     "replaces %i servers one by one (the group launches first: %s)",
     async (count, launchesFirst) => {
       const world = await Servers.started({ count, group: { launchesFirst } });
-      const old = world.members();
+      const old = world.serverIds();
       let most = 0;
       world.aws.ec2.onStateChange(() => {
-        most = Math.max(most, world.members().length);
+        most = Math.max(most, world.serverIds().length);
       });
       world.roll({ id: "roll" });
       expect((await untilEnded(world))?.outcome).toBe("done");
-      expect(world.members().filter((id) => old.includes(id))).toEqual([]);
+      expect(world.serverIds().filter((id) => old.includes(id))).toEqual([]);
       expect(most).toBe(count + 1);
       expectUnharmed(world);
     },
@@ -420,32 +420,32 @@ describe("Roll Group", () => {
 
   it("stops, and keeps every server, when the new image is broken", async () => {
     const world = await Servers.started();
-    const old = world.members();
+    const old = world.serverIds();
     world.servers.broken = ["consul"];
     world.roll({ id: "roll" });
     const why = expect.stringContaining("the replacement server is not in service");
     expect(await untilEnded(world)).toMatchObject({ outcome: "stopped", why });
     await world.settle();
-    expect(world.members()).toEqual(old);
+    expect(world.serverIds()).toEqual(old);
   });
 
   it("takes its order back when the run is stopped", async () => {
     const world = await Servers.started();
-    const old = world.members();
+    const old = world.serverIds();
     world.roll({ id: "roll" });
     await world.clock.advance(10);
     world.ask("Stop Run", { run: "roll" });
     await world.settle();
     expect(world.history().join()).toContain("told Auto Scaling to keep the server");
-    expect(world.members()).toEqual(old);
+    expect(world.serverIds()).toEqual(old);
   });
 
   it("changes nothing in a dry run", async () => {
     const world = await Servers.started();
-    const old = world.members();
+    const old = world.serverIds();
     world.roll({ id: "roll", dryRun: true });
     await world.settle();
     expect(world.history().join()).toContain("would have told Auto Scaling to replace the server");
-    expect(world.members()).toEqual(old);
+    expect(world.serverIds()).toEqual(old);
   });
 });

@@ -51,7 +51,7 @@ it.for([
   async (leaders) => {
     const world = await Servers.started();
     for (const [index, product] of PRODUCTS.entries())
-      world.servers.rafts[product].transfer(world.members()[leaders[index]]);
+      world.servers.rafts[product].transfer(world.serverIds()[leaders[index]]);
     await world.clock.advance(120);
     const led = watchLeaders(world);
     deployVersions(world.group, NEW);
@@ -72,12 +72,12 @@ it("an upgraded leader that is to leave hands over to no older server", async ()
   deployVersions(world.group, NEW);
   world.aws.ec2.terminate(world.leader);
   await world.settle();
-  const upgraded = world.members().at(-1);
+  const upgraded = world.serverIds().at(-1);
   for (const product of PRODUCTS) world.servers.rafts[product].transfer(upgraded);
   const led = watchLeaders(world);
   world.aws.autoScaling.terminateInstance(upgraded, false);
   await world.clock.advance(2_000);
-  expect(world.members("Terminating:Wait")).toEqual([upgraded]);
+  expect(world.serverIds("Terminating:Wait")).toEqual([upgraded]);
   expect(world.counted).toContain(METRICS.serverHeldUp);
   const health = await readServerHealth(tableOf(world));
   expect(serverLines(health, world.clock.now()).join()).toContain("Vault 2.0.1 and 2.1.0");
@@ -93,9 +93,9 @@ it("an upgraded leader that is to leave hands over to no older server", async ()
 it("Nomad's upgraded leader hands over to another upgraded server", async () => {
   const world = await Servers.started();
   deployVersions(world.group, NEW);
-  world.aws.ec2.terminate(world.members()[1]);
+  world.aws.ec2.terminate(world.serverIds()[1]);
   await world.settle();
-  world.servers.rafts.nomad.transfer(world.members().at(-1));
+  world.servers.rafts.nomad.transfer(world.serverIds().at(-1));
   const led = watchLeaders(world);
   world.aws.autoScaling.terminateInstance(world.leader, false);
   await world.settle();
@@ -117,9 +117,9 @@ it.for([
       outcome: "refused",
       why: expect.stringContaining(why),
     });
-    world.servers.fillDisk(world.members()[1]);
+    world.servers.fillDisk(world.serverIds()[1]);
     await world.clock.advance(900);
-    expect(world.history(world.members()[1]).join()).toContain(why);
+    expect(world.history(world.serverIds()[1]).join()).toContain(why);
     expect(world.aws.ec2.list()).toHaveLength(3);
     const client = modelSurroundings(world, world.table).openClient(AutoScalingClient);
     expect(
@@ -139,7 +139,7 @@ it("an older replacement of a lost server waits without credentials until the gr
   deployVersions(world.group, LOWER);
   world.aws.ec2.terminate(world.leader);
   await world.clock.advance(2 * 3_600);
-  const [refused] = world.members("Pending:Wait");
+  const [refused] = world.serverIds("Pending:Wait");
   expect(world.aws.ec2.list().at(-1).id).toBe(refused);
   expect(world.counted).not.toContain(METRICS.joinAbandoned);
   expect(introductionOf(world.aws, world.config, refused)).toBeUndefined();
@@ -148,7 +148,7 @@ it("an older replacement of a lost server waits without credentials until the gr
 
   deployVersions(world.group, OLD);
   await world.settle();
-  expect(world.members()).not.toContain(refused);
+  expect(world.serverIds()).not.toContain(refused);
 });
 
 it("an older server without a tag is given up when autopilot shows its version", async () => {
@@ -156,18 +156,18 @@ it("an older server without a tag is given up when autopilot shows its version",
   deployVersions(world.group, NEW);
   await roll(world);
   delete world.group.template.tags["drover-versions"];
-  const [lost, ...others] = world.members();
+  const [lost, ...others] = world.serverIds();
   world.aws.ec2.terminate(lost);
   await world.clock.advance(900);
   expect(world.counted).toContain(METRICS.joinAbandoned);
-  expect(world.members("InService")).toEqual(others);
+  expect(world.serverIds("InService")).toEqual(others);
   expect(world.servers.lostByDrover).toEqual([]);
 });
 
 it("older servers start once all others are gone, for a restore", async () => {
   const world = await Servers.started();
   deployVersions(world.group, LOWER);
-  for (const id of world.members()) world.aws.ec2.terminate(id);
+  for (const id of world.serverIds()) world.aws.ec2.terminate(id);
   await world.settle();
   expect(world.servers.versionOf(world.leader, "vault")).toBe(LOWER.vault);
 });

@@ -102,7 +102,7 @@ export async function playRoll(story, prepare?): Promise<{ broken: string[]; lin
   const stage = {
     world,
     group,
-    old: [...world.serving(), ...world.members()],
+    old: [...world.serving(), ...world.serverIds()],
     unhealthySince: new Map(),
   };
   prepare?.(stage);

@@ -36,7 +36,8 @@ const HAPPENINGS: Readonly<Record<string, Happening>> = {
   "it reboots": once(({ aws }, id) => aws.ec2.reboot(id)),
   "Auto Scaling ends it": once(({ aws }, id) => aws.autoScaling.terminateInstance(id, false)),
   "Auto Scaling ends all servers": once((world) => {
-    for (const id of world.members("InService")) world.aws.autoScaling.terminateInstance(id, false);
+    for (const id of world.serverIds("InService"))
+      world.aws.autoScaling.terminateInstance(id, false);
   }),
   "an operator rolls the servers": once((world) => world.roll()),
   "a function dies": once((world) => world.crashes.dieIn(1 + (world.crashes.calls % 20))),
@@ -136,7 +137,7 @@ export async function simulateServers(seed: number, sabotage?: (world: Servers) 
   sabotage?.(world);
   for (const { name, at, server, seconds } of [release, ...scenes]) {
     clock.in(at, () => {
-      const running = world.members().filter((id) => runs(world, id));
+      const running = world.serverIds().filter((id) => runs(world, id));
       const id = running[server % running.length];
       const end = id && HAPPENINGS[name]?.(world, id);
       if (id) tell(`${id}: ${name}${end ? `, for ${seconds} s` : ""}`);
@@ -145,14 +146,14 @@ export async function simulateServers(seed: number, sabotage?: (world: Servers) 
   }
   await clock.advance(STORY_SECONDS + LONGEST_SECONDS + 300);
   const { rafts, fullDisks } = world.servers;
-  const served = rafts.vault.voters.filter((id) => !world.members("Pending").includes(id));
+  const served = rafts.vault.voters.filter((id) => !world.serverIds("Pending").includes(id));
   // Without a quorum, or with no Vault that can write, only a person can decide which data counts.
   if (
     Object.values(rafts).some((raft) => !raft.hasQuorum) ||
     (served.length > 0 && served.every((id) => fullDisks.has(id)))
   ) {
     tell("a quorum is lost: an operator ends all servers, to restore a snapshot");
-    for (const id of world.members()) world.aws.ec2.terminate(id);
+    for (const id of world.serverIds()) world.aws.ec2.terminate(id);
   }
   const isHealed = () => !faulty.get(world)?.some((id) => runs(world, id));
   const limit = () =>
@@ -183,7 +184,7 @@ export async function simulateServers(seed: number, sabotage?: (world: Servers) 
 function findStuckVoter(world: Servers): string | undefined {
   if (!world.counted.has(METRICS.serverHeldUp)) return undefined;
   const isLeaving = (id: string) => world.record(id)?.waiting?.why.includes("have not left raft");
-  return world.members().find((id) => world.servers.fullDisks.has(id) && isLeaving(id));
+  return world.serverIds().find((id) => world.servers.fullDisks.has(id) && isLeaving(id));
 }
 
 /** Calls back when a server of the cluster is told to leave while another one that was told still runs. */
@@ -194,7 +195,7 @@ function watchReleases(world: Servers, onOverlap: () => void): void {
   runCommand.execute = (invocation) => {
     const { instanceId, parameters } = invocation;
     if (parameters.Action?.[0] === "restart") return execute(invocation);
-    if (!world.members("Pending").includes(instanceId)) leaving.add(instanceId);
+    if (!world.serverIds("Pending").includes(instanceId)) leaving.add(instanceId);
     if ([...leaving].filter((id) => runs(world, id)).length > 1) onOverlap();
     return execute(invocation);
   };

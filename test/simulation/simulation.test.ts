@@ -314,7 +314,7 @@ it("notices when all servers are stopped at once, and no replacement launches", 
   // The story of this seed has three servers.
   const { broken } = await simulateServers(7, (world) => {
     const Parameters = { Action: ["stop"], Units: ["nomad consul"] };
-    const command = { DocumentName: "retire", InstanceIds: world.members(), Parameters };
+    const command = { DocumentName: "retire", InstanceIds: world.serverIds(), Parameters };
     world.clock.in(10, () => world.aws.runCommand.send(command));
     world.group.suspended.add("Launch");
   });

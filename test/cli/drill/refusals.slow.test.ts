@@ -244,7 +244,7 @@ describe("server refuses", () => {
 
   it.each(["nomad", "consul", "vault"])("an unhealthy voter in %s", async (product) => {
     const { world, drill } = await startDrills();
-    world.servers.rafts[product].stop(world.members().find((id) => id !== world.leader));
+    world.servers.rafts[product].stop(world.serverIds().find((id) => id !== world.leader));
     await world.clock.advance(45);
     expect(await drill("server", "--yes", "--timeout", "1s")).toMatchObject(
       refusal(new RegExp(`no healthy ${product} voter`)),

@@ -57,7 +57,7 @@ async function throughSessionManager() {
 
 it("server moves its tunnels off the leader before the fault", async () => {
   const { world, drill, targets } = await throughSessionManager();
-  const [first, second] = world.members();
+  const [first, second] = world.serverIds();
   expect(world.leader).toBe(first);
   const result = await drill("server", "--yes", "--timeout", "15m");
   expect(result).toMatchObject({
