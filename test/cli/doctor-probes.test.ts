@@ -19,7 +19,7 @@ async function nomadWith(...hasProbes: boolean[]) {
 
 const group = (heal = {}) => Group.parse({ name: "clients", heal });
 
-it("the doctor tells a group of other machines to name a job", async () => {
+it("the doctor suggests heal.probeJob for a group of other machines, unless healing is off", async () => {
   expect(await checkProbe(group(), false, {})).toMatchObject([
     { state: "ok", fix: expect.stringContaining("heal.probeJob") },
   ]);

@@ -76,7 +76,7 @@ it("counts 200 drained nodes in a line, and lists the nodes that need somebody, 
   ]);
 });
 
-it("looks back as far as it is told, at a group, and lists everything on request", async () => {
+it("filters outcomes with --since and --group, and lists every outcome with --all", async () => {
   expect(await outcomes("--since", "2d", "--group", "batch")).toContain("|cut-short|long ago|");
   const all = await outcomes("--since", "12m", "--all");
   expect(all).toContain(`|${utc(10)}|${ID}|joined|it works again|`);
