@@ -128,7 +128,7 @@ export const CLUSTER: Rules = {
     if (!to) return warning("The backups of the kept volumes can be deleted before they expire.");
     return confirm(
       to === "compliance"
-        ? "Nobody can delete a backup of a kept volume before it expires, not even the root user. After three days the lock is permanent, and prevents a rollback to 0.7.0."
+        ? "Nobody can delete a backup of a kept volume before it expires, not even the root user. After three days the lock is permanent, and prevents a rollback to a release without this setting."
         : "A backup of a kept volume can be deleted before it expires only after an administrator has lifted the lock.",
     );
   },

@@ -70,7 +70,7 @@ export const RULES: Rules = {
       "The roles lose their boundary. The deployment fails if CloudFormation's own boundary forbids that.",
     ),
     warning(
-      "It applies at once to the roles of all functions, machines and jobs: what the boundary does not allow stops working. It can prevent a rollback to 0.7.0.",
+      "It applies at once to the roles of all functions, machines and jobs: what the boundary does not allow stops working. A boundary that forbids its own removal prevents a rollback to a release without this setting.",
     ),
   ),
   bootstrapQualifier: ({ before, after }) =>
