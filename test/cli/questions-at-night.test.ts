@@ -19,6 +19,11 @@ it.each([
   ["leave one node alone", "enter-standby"],
   ["uncordon", "release-nodes"],
   ["job pending", "drover status --jobs"],
+  ["mTLS", "clientCertificateSecret"],
+  ["uninstall", "drover destroy"],
+  ["load balancer", "# Behind a load balancer"],
+  ["reboot", "heal: { reboot: true }"],
+  ["GPU", "# Your own checks"],
   ["why was instance terminated", "`drover history INSTANCE`, and the group's scaling activities"],
 ])("one of the first three hits for %j has the answer", async (question, answer) => {
   const { stdout } = await drover(["docs", "--search", question]);
