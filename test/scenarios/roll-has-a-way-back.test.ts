@@ -12,12 +12,13 @@ const LATE_CRASH: NodeFault = { how: "crash", afterSeconds: 180, jobs: ["search"
 async function deployed({
   minSize = 1,
   maxSize = 3,
-  more = "",
+  heal = "",
   fault = undefined as NodeFault,
 } = {}) {
   const world = await WholeCluster.deployed(
     SHIPPED.init()
-      .replace("maxSize: 3", `maxSize: ${maxSize}\n      ${more}`)
+      .replace("maxSize: 3", `maxSize: ${maxSize}`)
+      .replace("reboot: true", `$&${heal && `, ${heal}`}`)
       .replace("minSize: 1", `minSize: ${minSize}`),
   );
   const { nomad, clock } = world;
@@ -157,7 +158,7 @@ outsideGate(() => {
 
 it("shrinking keeps the fallback of a failed trial, and says why", async () => {
   const { world, old, hosts, rollUntilTrial } = await deployed({
-    more: "heal: { checks: [mounts] }",
+    heal: "checks: [mounts]",
   });
   await rollUntilTrial({ settle: "8m" });
   world.consul.setCheck(hosts()[0], { id: "mounts", status: "critical" });
