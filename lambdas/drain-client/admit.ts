@@ -21,7 +21,7 @@ import { readAllocations } from "../../core/nodes/node.ts";
 import { PERSIST_BEFORE_ACTING, type StepResult } from "../../core/nodes/pass.ts";
 import { planSlot, releaseSlot, slotPauseSeconds, takeSlot } from "../../core/nodes/slots.ts";
 import { readUnneeded } from "./decide.ts";
-import { checkRejectedNode } from "./rejected.ts";
+import { rescheduleDownServices } from "./rejected.ts";
 import { cancel, conclude, undoCordon } from "./rollback.ts";
 import { advance, type DrainPass, type DrainStep, isIn, reset } from "./state.ts";
 import { checkProbe } from "./trial.ts";
@@ -132,7 +132,11 @@ async function checkOwnServices(
   pass: DrainPass,
   others: Neighbours,
 ): Promise<Obstacle | undefined> {
-  if (pass.request?.isRejected) return checkRejectedNode(pass, others);
+  if (pass.request?.isRejected) {
+    return checkAvailability(pass, others, {
+      onBlocked: (moves, snapshot) => rescheduleDownServices(pass, moves, snapshot),
+    });
+  }
   if (pass.plan.action !== "scale-in")
     return checkAvailability(pass, others, { keepsInstance: pass.plan.action === "drain" });
   const { restarts = [] } = (await readUnneeded(pass)) ?? {};
