@@ -1,7 +1,10 @@
 import { type BlockedEvaluation, nodePoolOf } from "../../core/cluster/picture.ts";
 
-/** So many jobs of each node pool come before all others, so that no other pool's services keep it from growing. */
+/** The first jobs of each node pool have reserved places, so that another pool's services can't keep the pool from growing. */
 const RESERVED_JOBS = 10;
+
+/** A lower rank is examined first. */
+const RANK = { reserved: 0, service: 1, batch: 2 } as const;
 
 /**
  * The order in which a pass examines waiting jobs: services before batch jobs, and the node pools in turns.
@@ -10,12 +13,18 @@ const RESERVED_JOBS = 10;
 export function inFairOrder<Waiting extends { readonly evaluation: BlockedEvaluation }>(
   waiting: readonly Waiting[],
 ): Waiting[] {
-  const kindOf = ({ evaluation }: Waiting): number => (evaluation.isBatch ? 2 : 1);
-  const servicesFirst = waiting.toSorted((a, b) => kindOf(a) - kindOf(b));
-  return [...Map.groupBy(servicesFirst, ({ evaluation }) => nodePoolOf(evaluation)).values()]
-    .flatMap((ofPool) =>
-      ofPool.map((each, turn) => ({ each, turn, rank: turn < RESERVED_JOBS ? 0 : kindOf(each) })),
+  const rankByType = ({ evaluation }: Waiting): number =>
+    evaluation.isBatch ? RANK.batch : RANK.service;
+  const servicesFirst = waiting.toSorted((a, b) => rankByType(a) - rankByType(b));
+  const queuesByPool = Map.groupBy(servicesFirst, ({ evaluation }) => nodePoolOf(evaluation));
+  return [...queuesByPool.values()]
+    .flatMap((queue) =>
+      queue.map((job, position) => ({
+        job,
+        position,
+        rank: position < RESERVED_JOBS ? RANK.reserved : rankByType(job),
+      })),
     )
-    .sort((a, b) => a.rank - b.rank || a.turn - b.turn)
-    .map(({ each }) => each);
+    .sort((a, b) => a.rank - b.rank || a.position - b.position)
+    .map(({ job }) => job);
 }

@@ -67,7 +67,7 @@ export function unhealthy(survey: Survey, [instanceId, signs]: InstanceSigns): F
       flow: "heal-node",
       reason: "unhealthy",
       group,
-      about: "unhealthy",
+      dedupKey: "unhealthy",
       kinds: [key],
       why,
     };

@@ -183,13 +183,13 @@ function recordToCompare(record: NodeRecord, { flow }: Finding): NodeRecord | un
 // recognised.
 function keyOf(finding: Finding, record: NodeRecord | undefined): string {
   const { once, reason, kinds = [] } = finding;
-  const about = [finding.about, ...kinds].join("/");
+  const dedupKey = [finding.dedupKey, ...kinds].join("/");
   // A join is retried after a repair, and after a drain that interrupted the join and was then cancelled.
   const { outcome } = record?.finished ?? {};
   const isRetry = reason === "late-join" && (outcome === "recovered" || outcome === "cancelled");
-  if (once && !isRetry) return about;
+  if (once && !isRetry) return dedupKey;
   const end = record?.finished && `${record.finished.at.toISOString()}/${record.drainId}`;
-  return `${about}/after/${end ?? "nothing"}`;
+  return `${dedupKey}/after/${end ?? "nothing"}`;
 }
 
 function isKnown(

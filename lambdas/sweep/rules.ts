@@ -74,7 +74,7 @@ function spotMarked({ marked, members }: Survey): Finding[] {
     if (!member) return [];
     return drainFinding(member, {
       reason: "spot-interruption",
-      about: `spot/${requestId}/${markedAt.toISOString()}`,
+      dedupKey: `spot/${requestId}/${markedAt.toISOString()}`,
       once: true,
       deadlineAt: addSeconds(markedAt, SPOT_SECONDS),
       why: `EC2 has marked its Spot request ${requestId} for interruption`,
@@ -91,7 +91,7 @@ function instanceEnds(survey: Survey): Finding[] {
     if (!member || !instance || !ENDING_STATES.has(instance.state)) return [];
     return drainFinding(member, {
       reason: "state-change",
-      about: `state-change/${instance.state}`,
+      dedupKey: `state-change/${instance.state}`,
       why: `EC2 says ${instance.state}, but Auto Scaling still lists the instance as in service`,
     });
   });
@@ -100,7 +100,7 @@ function instanceEnds(survey: Survey): Finding[] {
 /** A finding for drain-client. */
 function drainFinding(
   { instanceId, group }: GroupInstance,
-  found: Pick<Finding, "reason" | "about" | "once" | "deadlineAt" | "why">,
+  found: Pick<Finding, "reason" | "dedupKey" | "once" | "deadlineAt" | "why">,
 ): Finding {
   return { instanceId, flow: "drain-client", group, ...found };
 }
@@ -139,7 +139,7 @@ function hookFinding(
     reason,
     group,
     hook: { group, name },
-    about: `hook/${name}/${lifecycleState}`,
+    dedupKey: `hook/${name}/${lifecycleState}`,
     why: `the instance is ${lifecycleState} at lifecycle hook ${name}, but the hook's event did not arrive`,
   };
 }
@@ -172,8 +172,8 @@ function unjoined(survey: Survey): Finding[] {
     // A machine outside AWS re-registers with the same node id after Nomad has garbage-collected its node, and needs a
     // new join then. So its key also includes the hour.
     const hour = group.site ? `/${survey.at.toISOString().slice(0, 13)}` : "";
-    const about = node ? `${reason}/${node.id}${hour}` : reason;
-    return [{ instanceId, flow, reason, group: group.name, about, once: true, why }];
+    const dedupKey = node ? `${reason}/${node.id}${hour}` : reason;
+    return [{ instanceId, flow, reason, group: group.name, dedupKey, once: true, why }];
   });
 }
 
@@ -188,7 +188,7 @@ function recoveredAfterFailedJoin(survey: Survey): Finding[] {
       flow: LAUNCH.flow,
       reason: "late-join",
       group,
-      about: `late-join/${id}/cordoned`,
+      dedupKey: `late-join/${id}/cordoned`,
       once: true,
       needsJoinCordon: true,
       why: "its node was cordoned after a failed join, and its agents are healthy now",
@@ -218,7 +218,7 @@ function scheduledChange(survey: Survey): Finding[] {
     if (!first || !member) return [];
     return drainFinding(member, {
       reason: "health",
-      about: `ec2-event/${first.id}`,
+      dedupKey: `ec2-event/${first.id}`,
       once: true,
       deadlineAt: first.notBefore,
       why: `EC2 has scheduled ${first.code} for ${formatTime(first.notBefore)}`,
@@ -232,7 +232,7 @@ function retained({ members }: Survey): Finding[] {
     const { lifecycleState: state } = member;
     if (lifecycleOf(state).hooks !== "retained") return [];
     const why = `Auto Scaling retains the instance in ${state}`;
-    return drainFinding(member, { reason: "retained", about: "retained", once: true, why });
+    return drainFinding(member, { reason: "retained", dedupKey: "retained", once: true, why });
   });
 }
 
@@ -248,7 +248,7 @@ function leftOver(survey: Survey): Finding[] {
     const why = "Drover has drained the node, but the instance is still in service";
     return drainFinding(member, {
       reason: "left-over",
-      about: `left-over/${drainId}`,
+      dedupKey: `left-over/${drainId}`,
       once: true,
       why,
     });
@@ -262,7 +262,7 @@ function nodeGone(survey: Survey): Finding[] {
     const [node] = nodes;
     if (!node || !nodes.every(isDownOrDisconnected)) return [];
     const finding = goneFinding(survey, instanceId, groupInConsul(survey, instanceId), {
-      about: `gone/nomad/${node.id}`,
+      dedupKey: `gone/nomad/${node.id}`,
       why: `its instance has ended, but Nomad still has its node ${node.name} (${node.id})`,
     });
     return finding.map((each) => ({
@@ -278,7 +278,7 @@ function consulGone(survey: Survey): Finding[] {
   return (survey.entries ?? []).flatMap(({ instanceId, name, group, hasAgent, failed }) => {
     if (hasAgent && !failed) return [];
     return goneFinding(survey, instanceId, group, {
-      about: `gone/consul/${name}`,
+      dedupKey: `gone/consul/${name}`,
       why: `its instance has ended, but Consul's catalog still has node ${name}`,
     });
   });
@@ -293,7 +293,7 @@ function goneFinding(
   survey: Survey,
   instanceId: InstanceId,
   groupFromConsul: GroupName | undefined,
-  found: Pick<Finding, "about" | "why">,
+  found: Pick<Finding, "dedupKey" | "why">,
 ): Finding[] {
   const ended = terminationOf(survey, instanceId);
   // An ended instance that is still in service is found by `instanceEnds`.

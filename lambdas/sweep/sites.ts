@@ -115,7 +115,7 @@ export function straysAtSites(survey: Survey): Finding[] {
       flow: "join-client",
       reason: "late-join",
       group,
-      about: `late-join/${since.toISOString()}/${Math.floor(seconds / RETRY_SECONDS)}`,
+      dedupKey: `late-join/${since.toISOString()}/${Math.floor(seconds / RETRY_SECONDS)}`,
       once: true,
       why: hasNode
         ? "the machine is ready in Nomad, but not alive in Consul: its gossip key may be outdated"
@@ -134,7 +134,7 @@ export function removedFromSites({ sites }: Survey): Finding[] {
       reason: "gone",
       // The machine's group is unknown now, so the node's record has to confirm that it is Drover's.
       isUnowned: true,
-      about: "gone/site",
+      dedupKey: "gone/site",
       why,
     };
   });

@@ -153,8 +153,8 @@ export interface Finding {
   readonly flow: FlowName;
   readonly reason: HintReason;
   readonly why: string;
-  /** Identifies the problem, and stays the same for as long as the problem lasts. */
-  readonly about: string;
+  /** Deduplicates the hints for a problem, so it has to stay the same for as long as the problem lasts. */
+  readonly dedupKey: string;
   /** The hint is sent only once, whatever the flow does. @default sent again after the flow has finished */
   readonly once?: true;
   readonly group?: GroupName | undefined;

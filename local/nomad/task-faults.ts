@@ -6,48 +6,52 @@ interface Placement {
   readonly nodeId: string;
 }
 
-/** What is wrong with the tasks of a job on every node, as when its database is away. */
+/** What is wrong with the tasks of a job on every node, as when its database is down. */
 export interface JobFault {
   readonly how: TaskFault;
   /**
-   * For `check` and `crash`: it also hits the tasks that already run. Checks pass again as soon as the fault ends.
-   * @default it hits only the tasks that start, and stays with them until their next start
+   * For `check` and `crash`: the fault also affects running tasks. Checks pass again as soon as the fault ends.
+   * @default the fault affects only tasks that start, and lasts until their next start
    */
   readonly hitsRunning?: boolean | undefined;
-  /** For `crash`: how long a task runs. It serves until then if that is given. @default 5 */
+  /**
+   * For `crash`: how long a task runs before it crashes. If this is set, the task is healthy until the crash.
+   * @default 5, and the task never becomes healthy
+   */
   readonly afterSeconds?: number | undefined;
-  /** For `crash`: the kernel kills it. @default false */
+  /** For `crash`: the kernel kills the task for lack of memory. @default false */
   readonly isOutOfMemory?: boolean | undefined;
 }
 
 /** What is wrong with a machine whose agent and task driver look healthy. */
 export interface NodeFault extends JobFault {
-  /** The ids of the jobs that it hits, with the jobs that they launch. A probe is not among them. @default all */
+  /** The ids of the affected jobs, which include their child jobs. A list spares the probe. @default all */
   readonly jobs?: readonly string[] | undefined;
-  /** A probe passes all the same. @default false */
+  /** A probe passes despite the fault. @default false */
   readonly sparesProbe?: boolean | undefined;
-  /** It ends when the node's Nomad agent restarts. @default false */
+  /** The fault ends when the node's Nomad agent restarts. @default false */
   readonly endsWithRestart?: boolean | undefined;
 }
 
 /** Drover's own probe needs no registry and no secret. */
 const OUTSIDE_NODE: readonly TaskFault[] = ["pull", "login", "template", "vault"];
 
-/** The faults of nodes and jobs, and which allocations they hit. */
+/** The faults of nodes and jobs, and which allocations they affect. */
 export class TaskFaults {
   readonly ofNodes = new Map<string, NodeFault | undefined>();
   /** By the job's id. */
   readonly ofJobs = new Map<string, JobFault | undefined>();
 
-  of({ job, nodeId }: Placement): JobFault | undefined {
+  /** The fault that affects the allocation, if any. A fault of its node takes precedence over an entry in `ofJobs`. */
+  affecting({ job, nodeId }: Placement): JobFault | undefined {
     if (job.fault) return { how: job.fault };
     const family = job.id.split("/")[0] ?? "";
     const ofNode = this.ofNodes.get(nodeId);
     const isHit = ofNode?.jobs?.includes(family) ?? true;
     if (isProbeJob(job.id)) {
-      const isOwn = job.image === PROBE_IMAGE;
+      const isBuiltInProbe = job.image === PROBE_IMAGE;
       const isSpared =
-        ofNode?.sparesProbe || (isOwn && OUTSIDE_NODE.some((how) => how === ofNode?.how));
+        ofNode?.sparesProbe || (isBuiltInProbe && OUTSIDE_NODE.some((how) => how === ofNode?.how));
       return isHit && !isSpared ? ofNode : undefined;
     }
     return [isHit ? ofNode : undefined, this.ofJobs.get(family)].find(
@@ -57,7 +61,7 @@ export class TaskFaults {
 
   /** Whether a fault keeps a running allocation from serving now. */
   failsChecks(allocation: Placement): boolean {
-    const fault = this.of(allocation);
+    const fault = this.affecting(allocation);
     return fault?.how === "check" && fault.hitsRunning === true;
   }
 }

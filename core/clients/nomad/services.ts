@@ -126,13 +126,13 @@ async function findJobs(
   allocations: readonly ListedAllocation[],
 ): Promise<{ jobs: ListedJob[]; placed: Map<string, RunningAllocation[]> }> {
   const jobs = new Map<string, ListedJob>();
-  const jobOf = (namespace: string, jobId: string, type?: ListedJob["type"]): ListedJob => {
+  const upsertJob = (namespace: string, jobId: string, type?: ListedJob["type"]): ListedJob => {
     const key = jobKey({ namespace, jobId });
-    const known = jobs.get(key);
-    if (known) return type && type !== known.type ? Object.assign(known, { type }) : known;
-    const job = { namespace, jobId, allocations: [] };
-    jobs.set(key, { ...job, type: type ?? "service" });
-    return jobOf(namespace, jobId);
+    // Evaluations and deployments don't name the job's type.
+    const job: ListedJob = jobs.get(key) ?? { namespace, jobId, allocations: [], type: "service" };
+    if (type) job.type = type;
+    jobs.set(key, job);
+    return job;
   };
   const placed = new Map<string, RunningAllocation[]>();
   const [evaluations, others, deployments] = await Promise.all([
@@ -141,15 +141,15 @@ async function findJobs(
     listAll(http, "/v1/deployments", { namespace: "*" }, Deployment),
   ]);
   for (const { status, running } of allocations) {
-    jobOf(status.namespace, status.jobId, status.jobType).allocations.push(status);
+    upsertJob(status.namespace, status.jobId, status.jobType).allocations.push(status);
     if (!running) continue;
     if (!placed.has(status.nodeId)) placed.set(status.nodeId, []);
     placed.get(status.nodeId)?.push(running);
   }
-  for (const each of evaluations) jobOf(each.namespace, each.jobId).evaluation = each;
-  for (const { namespace, jobId, type } of others) jobOf(namespace, jobId, type);
+  for (const each of evaluations) upsertJob(each.namespace, each.jobId).evaluation = each;
+  for (const { namespace, jobId, type } of others) upsertJob(namespace, jobId, type);
   for (const each of deployments.sort((a, b) => a.CreateIndex - b.CreateIndex)) {
-    jobOf(each.Namespace, each.JobID).deployment = each;
+    upsertJob(each.Namespace, each.JobID).deployment = each;
   }
   return { jobs: [...jobs.values()].filter(({ type }) => !type.endsWith("batch")), placed };
 }
