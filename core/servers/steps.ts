@@ -6,7 +6,7 @@ import { type Product, TITLES } from "../contracts/stored/snapshots.ts";
 import { secondsBetween } from "../contracts/util/time.ts";
 import { again, finish, next } from "../engine/engine.ts";
 import { PortError } from "../engine/ports/index.ts";
-import { heartbeatHooks } from "../nodes/node.ts";
+import { heartbeatHooks } from "../nodes/hooks.ts";
 import type { StepResult } from "../nodes/pass.ts";
 import type { Outcome } from "../nodes/record.ts";
 import { noteLifecycle } from "../nodes/state.ts";

@@ -8,7 +8,7 @@ import type { PortError } from "../../core/engine/ports/index.ts";
 import { cleanUp } from "../../core/nodes/clean-up.ts";
 import { reportEndedInstance } from "../../core/nodes/ended-instance.ts";
 import { describeHarm } from "../../core/nodes/harm.ts";
-import { capDeadlineAtHookTimeout, completeHooks, heartbeatHooks } from "../../core/nodes/node.ts";
+import { capDeadlineAtHookTimeout, completeHooks, heartbeatHooks } from "../../core/nodes/hooks.ts";
 import {
   FAILED_CALL,
   type Flow,

@@ -3,7 +3,7 @@ import type { NomadNode } from "../../core/cluster/ports/cluster.ts";
 import { again, next } from "../../core/engine/engine.ts";
 import { type Outage, outage } from "../../core/health/outage.ts";
 import { hasGivenUpVolumes, isHostDown, isInOwnHandover } from "../../core/nodes/handover.ts";
-import { completeHooks } from "../../core/nodes/node.ts";
+import { completeHooks } from "../../core/nodes/hooks.ts";
 import { statusOf } from "../../core/nodes/status.ts";
 import { awaitSnapshot } from "./final-snapshot.ts";
 import { followReturns } from "./kept-volumes.ts";

@@ -6,7 +6,7 @@ import { addSeconds, secondsBetween } from "../../core/contracts/util/time.ts";
 import { again, type Finish, finish, next } from "../../core/engine/engine.ts";
 import { cleanUp, waitUntilTerminated } from "../../core/nodes/clean-up.ts";
 import { reportEndedInstance } from "../../core/nodes/ended-instance.ts";
-import { completeHooks } from "../../core/nodes/node.ts";
+import { completeHooks } from "../../core/nodes/hooks.ts";
 import type { Flow, Pass, StepResult } from "../../core/nodes/pass.ts";
 import type { Outcome } from "../../core/nodes/record.ts";
 import { noteSlot } from "../../core/nodes/state.ts";

@@ -1,7 +1,7 @@
 import { eventsOf } from "../../core/contracts/events/events.ts";
 import { next } from "../../core/engine/engine.ts";
 import { awaitCertificate, discountingOutages } from "../../core/nodes/absence.ts";
-import { capDeadlineAtHookTimeout, completeHooks, heartbeatHooks } from "../../core/nodes/node.ts";
+import { capDeadlineAtHookTimeout, completeHooks, heartbeatHooks } from "../../core/nodes/hooks.ts";
 import type { Flow } from "../../core/nodes/pass.ts";
 import { checkSetup } from "../../core/nodes/setup.ts";
 import {

@@ -7,7 +7,7 @@ import { formatVersionsTag } from "../../core/contracts/versions.ts";
 import { again, finish, next } from "../../core/engine/engine.ts";
 import { awaitCertificate, discountingOutages } from "../../core/nodes/absence.ts";
 import { describeConsole, orErrorMessage } from "../../core/nodes/console.ts";
-import { completeHooks } from "../../core/nodes/node.ts";
+import { completeHooks } from "../../core/nodes/hooks.ts";
 import {
   type Flow,
   giveUp,
