@@ -33,9 +33,6 @@ const CASES: Record<string, () => Promise<Record<string, unknown>[]>> = {
   storm: async () => (await import("./storm.ts")).storm(),
   "join-storm": async () => (await import("./join-storm.ts")).joinStorm(),
   interruptions: async () => (await import("./interruptions.ts")).interruptions(),
-  latency: async () => (await import("./latency.ts")).latency(),
-  tail: async () => (await import("./tail.ts")).tail(),
-  drains: async () => (await import("./drains.ts")).drains(),
   availability: async () => (await import("./availability.ts")).availability(),
   capacity: async () => (await import("./capacity.ts")).capacity(),
   "hands-off": async () => (await import("./hands-off.ts")).handsOff(),
@@ -47,8 +44,6 @@ const CASES: Record<string, () => Promise<Record<string, unknown>[]>> = {
   twin: async () => (await import("./twin/index.ts")).twin(flags),
   servers: async () => (await import("./servers.ts")).deadServer(),
   services: async () => (await import("./services.ts")).services(),
-  console: async () => (await import("./console.ts")).consoleLoad(),
-  bundle: async () => (await import("./bundle.ts")).bundleSizes(),
   commands: async () => (await import("./commands.ts")).commands(flags),
 };
 
