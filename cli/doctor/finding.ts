@@ -1,3 +1,4 @@
+import { counted } from "../../core/contracts/util/text.ts";
 import { explain } from "../../views/errors.ts";
 import { print, printLabelled } from "../output.ts";
 import { hang, messageWidth, wrapMessage } from "../wrap.ts";
@@ -69,8 +70,10 @@ export function printFinding(finding: Finding): void {
 
 /** Prints the totals, or all findings as JSON. The exit code is 1 if any finding is wrong, else 2 if any could not be checked. */
 export function conclude(findings: readonly Finding[], json = false): void {
-  const count = (state: Finding["state"]) => findings.filter((each) => each.state === state).length;
-  const totals = `\n${count("ok")} ok, ${count("wrong")} wrong, ${count(unknown)} could not be checked`;
+  const count = (label: keyof typeof STYLES) =>
+    findings.filter((each) => labelOf(each) === label).length;
+  const notes = count("note") > 0 ? `${counted(count("note"), "note")}, ` : "";
+  const totals = `\n${count("ok")} ok, ${notes}${count("wrong")} wrong, ${count(unknown)} could not be checked`;
   print(json ? JSON.stringify(findings, null, 2) : totals);
   process.exitCode = count("wrong") > 0 ? 1 : count(unknown) > 0 ? 2 : 0;
 }

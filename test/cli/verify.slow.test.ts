@@ -291,7 +291,10 @@ it("connects through Session Manager with the management tokens, and ends the se
   writeFileSync(join(folder, "aws"), `#!/bin/sh\nexec "${process.execPath}" "$0.cjs" "$@"`, {
     mode: 0o755,
   });
-  expect(await run()).toMatchObject({ code: 0, stdout: expect.stringContaining("7 ok, 0 wrong") });
+  expect(await run()).toMatchObject({
+    code: 0,
+    stdout: expect.stringContaining("6 ok, 1 note, 0 wrong"),
+  });
   const tokens = new Set(heard.map(({ token, headers }) => token ?? headers["x-vault-token"]));
   expect([[...tokens], [...stored]]).toEqual([["of-nomad", "of-vault"], []]);
   await expect.poll(() => readFileSync(join(folder, "ended"), "utf8")).toBe("xx");
