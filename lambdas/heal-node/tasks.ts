@@ -100,6 +100,6 @@ export function isProbeRunning({ healing: { probe }, record, now }: HealPass): b
 /** A clause for messages that says why the node is not considered the cause of its failing tasks. */
 export function describeProbe({ healing: { probe } }: HealPass): string {
   return probe?.result === "passed"
-    ? `the node has passed a probe at ${formatTime(probe.at)}`
+    ? `the node has passed the probe that Drover requested at ${formatTime(probe.at)}`
     : "no probe has tested the node, and nothing else shows that it is the cause";
 }
