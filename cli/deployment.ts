@@ -307,6 +307,11 @@ export async function checkAccount({ account }: Config, file: string): Promise<b
  */
 function open(named: Names, name: string | undefined): Deployment {
   const throwUnnamed = (kind: keyof Names): never => {
+    if (!named.table && !named.bus && !existsSync(DEFAULT_FILE)) {
+      throw new UserError(
+        `there is no ${DEFAULT_FILE} in this folder: run drover init. For an existing deployment, pass --config, or pass --${kind} or set ${ENVIRONMENT[kind]}`,
+      );
+    }
     throw new UserError(
       `no configuration names the ${kind}: run this in the folder of ${DEFAULT_FILE} or pass --config, or pass --${kind} or set ${ENVIRONMENT[kind]}`,
     );

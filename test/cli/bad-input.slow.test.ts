@@ -33,6 +33,7 @@ AWS_ENDPOINT_URL=https status  →  AWS_ENDPOINT_URL must be a URL
 AWS_ENDPOINT_URL= AWS_REGION=eu-centrall-1 status  →  check AWS_REGION
 AWS_REGION=eu·central status  →  AWS_REGION must be a Region such as eu-central-1
 AWS_REGION= status  →  set AWS_REGION, such as eu-central-1
+DROVER_TABLE= DROVER_BUS= status  →  there is no drover.yaml in this folder: run drover init
 DROVER_TABLE= DROVER_BUS= status  →  pass --config, or pass --table or set DROVER_TABLE
 status --table nope  →  there is no such DynamoDB table or event bus: check its name, the account and the Region
 status --table a·b  →  that is not Drover's table or bus: check the name
