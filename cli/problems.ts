@@ -68,7 +68,8 @@ export function readFromTable(table: TableConnection, now: Date): Reading {
 export function problemItems({ problems, unread }: ProblemList): Block["items"] {
   const inOneLine = (command: string): string => plain(command).replace(/\s/g, " ");
   const items = problems.map((problem) => ({
-    text: describeProblem(problem),
+    text: describeProblem(problem.whyLines ? { ...problem, why: "" } : problem).trimEnd(),
+    details: problem.whyLines,
     command: inOneLine(problem.command),
     afterwards: problem.afterwards && {
       ...problem.afterwards,

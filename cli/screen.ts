@@ -5,6 +5,8 @@ import { outputWidth, PIPE_COLUMNS, wrap } from "./wrap.ts";
 /** A text with a command to paste. The command has a line of its own, and is never wrapped or cut. */
 export interface Advice {
   readonly text: string;
+  /** Shown between the text and the command, each on a new line if the screen has space. */
+  readonly details?: readonly string[] | undefined;
   readonly command?: string | undefined;
   /** A follow-up command. Since it may delete data, it is shown only together with the whole text and the first command. */
   readonly afterwards?: { readonly text: string; readonly command: string } | undefined;
@@ -79,26 +81,33 @@ function fitTexts(texts: readonly string[], space: number): string[][] {
   );
 }
 
-/** The lines of each item that fits. The follow-up commands are left out before any item is. */
+/** The lines of each item that fits. Before any item is left out, the details lose their line breaks, and then the follow-up commands go. */
 function fitAdvice(items: Block["items"], space: number): string[][] {
-  const format = (hasFollowUps: boolean): string[][] =>
+  const format = ({ hasLists = false, hasFollowUps = false }): string[][] =>
     items.slice(0, space).map((item) => {
       if (typeof item === "string") return cut(item, MAX_ITEM_LINES);
-      const { text, command, afterwards } = item;
-      if (!command) return cut(text);
+      const { text, details = [], command, afterwards } = item;
+      const lines = hasLists
+        ? [...cut(text), ...details.flatMap(indented)]
+        : cut([text, ...details].join(" "));
+      if (!command) return lines;
       return [
-        ...cut(text),
+        ...lines,
         `  ${command}`,
         ...(hasFollowUps && afterwards
-          ? [
-              ...cut(`${afterwards.text}:`).map((line) => `  ${line.trim()}`),
-              `  ${afterwards.command}`,
-            ]
+          ? [...indented(`${afterwards.text}:`), `  ${afterwards.command}`]
           : []),
       ];
     });
-  const whole = format(true);
-  return firstWithin(whole.flat().length <= space ? whole : format(false), space);
+  const whole = [{ hasLists: true, hasFollowUps: true }, { hasFollowUps: true }]
+    .map(format)
+    .find((lines) => lines.flat().length <= space);
+  return whole ?? firstWithin(format({}), space);
+}
+
+/** The lines of a text that belongs to the item above. */
+function indented(text: string): string[] {
+  return cut(text).map((line) => `  ${line.trim()}`);
 }
 
 /** The first item, and those after it that fit. */

@@ -1,4 +1,6 @@
 import { expect, it } from "vitest";
+import { problemItems } from "../../cli/problems.ts";
+import { formatScreen } from "../../cli/screen.ts";
 import { serviceProblems } from "../../views/problems/services.ts";
 
 const NOW = new Date("2026-01-01T12:00:00Z");
@@ -65,3 +67,22 @@ it.each([
     );
   },
 );
+
+it("status prints each fault of a service, and the advice, on its own line", () => {
+  const row = rowOf([], {
+    healthy: 0,
+    problems: [
+      { code: "crash-loop", text: "crash loop (last exit code 137)" },
+      { code: "down", text: "no replica is healthy" },
+    ],
+    repair: { advice: "Read its log.", command: "drover logs shop" },
+  });
+  const items = problemItems({ problems: [...serviceProblems([row], [], [], NOW)], unread: [] });
+  expect(formatScreen([{ title: "Problems", items }]).split("\n")).toEqual([
+    "Problems     Service shop is in a crash loop:",
+    "               Group g: crash loop (last exit code 137);",
+    "               no replica is healthy.",
+    "               Read its log.",
+    "               drover logs shop",
+  ]);
+});

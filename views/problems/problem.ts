@@ -10,6 +10,8 @@ export interface Problem {
   readonly title: string;
   /** The cause, and what to do about it. */
   readonly why: string;
+  /** The same text as `why`, with a line for each fault and for the advice. */
+  readonly whyLines?: readonly string[];
   /** A command that repairs the problem, or leads to the repair. It deletes no data. */
   readonly command: string;
   /** A command to run after the advice has been followed, and the words that announce it. It may delete data. */

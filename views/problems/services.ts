@@ -3,7 +3,7 @@ import { jobName } from "../../core/cluster/job-names.ts";
 import type { Cause } from "../../core/contracts/stored/causes.ts";
 import type { DataLoss } from "../../core/contracts/stored/local-data.ts";
 import type { NodeItem } from "../../core/contracts/stored/node-item.ts";
-import { faultsOf, rowKey, type ServiceRow } from "../../core/contracts/stored/services.ts";
+import { listFaults, rowKey, type ServiceRow } from "../../core/contracts/stored/services.ts";
 import type { ShortService } from "../../core/contracts/stored/sweep-item.ts";
 import type { SweepReport } from "../../core/contracts/stored/table.ts";
 import { listed, quoted } from "../../core/contracts/util/text.ts";
@@ -66,12 +66,14 @@ export function* serviceProblems(
       : row.repair;
     // A list that an earlier release has stored has no `repair`.
     const { advice = "", command = `drover services ${quoted(id)}` } = repair ?? {};
+    const whyLines = [...faultLines(row), advice].filter(Boolean);
     yield {
       code: "service",
       tone: urgent && !row.mayBeDown ? "bad" : "warn",
       isNote: row.mayBeDown || onlyAwaitsPromotion,
       title: `Service ${jobName(row)} ${onlyAwaitsPromotion ? "awaits promotion" : phrase}`,
-      why: `Group ${row.group}: ${faultsOf(row)}. ${advice}`.trim(),
+      why: whyLines.join(" "),
+      whyLines,
       command,
       since,
       subject: { kind: "services", id },
@@ -90,6 +92,14 @@ export function* serviceProblems(
       subject: { kind: "services" },
     };
   }
+}
+
+/** One sentence about the task group, with a line for each fault. */
+function faultLines(row: ServiceRow): string[] {
+  const [first = "", ...others] = listFaults(row);
+  return [`Group ${row.group}: ${first}`, ...others].map(
+    (line, index) => `${line}${index < others.length ? ";" : "."}`,
+  );
 }
 
 /** The instances that Drover keeps for their data. */

@@ -154,11 +154,16 @@ export function hasFault({ problems }: Pick<ServiceRow, "problems">): boolean {
 }
 
 /** What is wrong with a task group, apart from the advice about drains, its data and shared names. */
-export function faultsOf({ problems }: ServiceRow): string {
+export function faultsOf(row: ServiceRow): string {
+  return listFaults(row).join("; ");
+}
+
+/** The parts of `faultsOf`. */
+export function listFaults({ problems }: ServiceRow): string[] {
   const faults = problems.filter(
     ({ code }) => !["blocked", "data-may-stay", "shared-name"].includes(code),
   );
-  return faults.map(({ text }) => text).join("; ");
+  return faults.map(({ text }) => text);
 }
 
 /** Identifies a task group. */
