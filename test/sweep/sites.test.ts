@@ -28,7 +28,7 @@ async function keysAfter(seconds: number, { cluster = true, answer = "open", ...
   const sweeper = { config: { cluster, groups: [SITE] }, ports: { probe: async () => answer } };
   const sites = await surveySites([MACHINE], seen, memory, sweeper, (_source, read) => read());
   const survey = { ...seen, sites, isConsulSettled: true, members: new Map([[ID, MACHINE]]) };
-  return straysAtSites(survey).map(({ about }) => about);
+  return straysAtSites(survey).map(({ dedupKey }) => dedupKey);
 }
 
 it("a machine that is connected only to Nomad is introduced again after some minutes, and then hourly", async () => {
