@@ -138,7 +138,7 @@ describe("the small example, as people change it,", () => {
     [
       "  pools:",
       `  pools:
-    - {name: night, instanceTypes: [m7g.large], maxSize: 3, patching: {maxAgeDays: 21, windows: [{from: "23:30", to: "00:29"}]}}`,
+    - {name: night, instanceTypes: [m7g.large], minSize: 1, maxSize: 3, patching: {maxAgeDays: 21, windows: [{from: "23:30", to: "00:29"}]}}`,
       /^cluster.pools.0.patching.windows: 23:30 to 00:29 is under an hour/,
     ],
     ["nat: one", "cidr: 172.26.0.0/16", /Nomad's bridge/],
