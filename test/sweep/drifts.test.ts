@@ -302,7 +302,7 @@ it("sends a finding again after the work on it has ended, even at the same momen
     instanceId: world.first,
     flow: "drain-client",
     reason: "gone",
-    about: "gone/consul/a",
+    dedupKey: "gone/consul/a",
     why: "",
     group: GROUP,
   };

@@ -167,7 +167,7 @@ function found(number: number): Finding {
     flow: "drain-client",
     reason: "terminate-hook",
     why: "it waits",
-    about: "hook",
+    dedupKey: "hook",
   };
 }
 
