@@ -104,7 +104,9 @@ export const awaitSystemJobs: DrainStep = {
     const isHeld = plan.class !== "forced" || openHooks.length > 0;
     if (!node || !isSecondDrain || !isHeld || instanceEnds) return next;
     const allocations = skipHung(pass, await readAllocations(pass, node.id));
-    const remaining = allocations.filter((each) => isWaitedFor(each, pass));
+    const remaining = allocations.filter(
+      (each) => each.jobType === "system" && isWaitedFor(each, pass),
+    );
     if (remaining.length === 0) return next;
     return waitOrGiveUp(pass, "system jobs have not stopped yet", describe(remaining));
   },
