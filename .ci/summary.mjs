@@ -1,40 +1,39 @@
-// Repeats what has failed, prints the durations, and adds up the results: summary.mjs FOLDER SECONDS SUITE...
-import { existsSync, readFileSync } from "node:fs";
-import { join, relative } from "node:path";
+// Repeats what has failed, lists every attempt, and adds up the latest results: summary.mjs FOLDER SECONDS COMMIT SUITE...
+import { basename, dirname, relative } from "node:path";
+import { attemptIn, attemptsOf, read } from "./attempts.mjs";
 
-const [folder = "", totalSeconds = "0", ...names] = process.argv.slice(2);
-const results = [...new Set(names)].map(resultOf);
-const total = { passed: 0, failed: 0, processorSeconds: 0 };
+/** @typedef {import("./attempts.mjs").Attempt} Attempt */
+
+const [folder = "", totalSeconds = "0", head = "", ...names] = process.argv.slice(2);
+const setup = attemptIn(folder, "setup");
+const histories = [...new Set(names)].map((suite) => {
+  const attempts = attemptsOf(dirname(folder), suite);
+  return attempts.length > 0 ? attempts : [attemptIn(folder, suite)];
+});
+const latest = histories.flatMap((attempts) => attempts.slice(-1));
+
+for (const attempt of latest) repeatFailures(attempt);
 printMachineSteps();
 printSlowestQuickFiles();
-console.log(`\nThe logs are in ${folder}.`);
-for (const name of names) process.stdout.write(read(`${name}.note`) ?? "");
-console.log(`${"suite".padEnd(12)}${"duration".padStart(9)}${"processor".padStart(11)}`);
-for (const { name, seconds, processorSeconds, passed, failed } of results) {
-  const verdict = failed > 0 ? "FAILED" : "ok";
-  console.log(
-    `${columns(name, seconds, processorSeconds)}  ${verdict} (${passed} of ${passed + failed})`,
-  );
-  total.passed += passed;
-  total.failed += failed;
-  total.processorSeconds += processorSeconds;
+console.log(`\nThe logs are in ${dirname(folder)}, in a folder for each run.`);
+for (const attempt of latest) {
+  const note = read(attempt.folder, `${attempt.suite}.note`);
+  if (note) console.log(note);
 }
-console.log(columns("total", Number(totalSeconds), total.processorSeconds));
-console.log(`\n${total.passed} passed, ${total.failed} failed`);
-process.exitCode = total.failed > 0 ? 1 : 0;
+printAttempts([setup, ...histories.flat()]);
 
-/**
- * A suite without tests counts as one. A suite or test that has not run is a failure, as is an error outside the tests.
- * @param {string} name
- */
-function resultOf(name) {
-  const [status, seconds, microseconds = Number.NaN] =
-    read(`${name}.status`)?.trim().split(" ").map(Number) ?? [];
-  const processorSeconds = microseconds / 1e6;
-  const failed = status === 0 ? 0 : 1;
-  const report = JSON.parse(read(`${name}.json`) ?? "null");
-  if (!report) return { name, seconds, processorSeconds, passed: 1 - failed, failed };
-  for (const { name: file, message, assertionResults } of report.testResults) {
+const passes = latest.filter(({ verdict }) => verdict === "ok");
+const oldPasses = passes.filter(({ commit }) => commit !== head).map(({ suite }) => suite);
+console.log(`\n${passes.length} of ${latest.length} suites have passed.`);
+if (oldPasses.length > 0)
+  console.log(`Passed at another commit than ${head}: ${oldPasses.join(" ")}`);
+const failedTests = sum([setup, ...latest], "failed");
+console.log(`\n${sum([setup, ...latest], "passed")} passed, ${failedTests} failed`);
+process.exitCode = failedTests > 0 ? 1 : 0;
+
+/** @param {Attempt} attempt */
+function repeatFailures({ report, status }) {
+  for (const { name: file, message, assertionResults } of report?.testResults ?? []) {
     if (message) repeat(file, "outside its tests", message);
     for (const test of assertionResults) {
       if (test.status === "failed") repeat(file, test.fullName, test.failureMessages.join("\n"));
@@ -42,19 +41,10 @@ function resultOf(name) {
         repeat(file, test.fullName, "It was skipped.");
     }
   }
-  const { numPassedTests: passed, numFailedTests, numPendingTests: skipped } = report;
-  const notPassed = numFailedTests + skipped;
-  return { name, seconds, processorSeconds, passed, failed: Math.max(notPassed, failed) };
-}
-
-/** @param {string} file */
-function read(file) {
-  const path = join(folder, file);
-  return existsSync(path) ? readFileSync(path, "utf8") : undefined;
 }
 
 function printMachineSteps() {
-  const steps = JSON.parse(read("machines.json") ?? "null")?.testResults[0]?.assertionResults ?? [];
+  const steps = attemptIn(folder, "machines").report?.testResults[0]?.assertionResults ?? [];
   if (steps.length > 0) console.log("\nThe steps on the machines:");
   for (const { duration, ancestorTitles, title } of steps) {
     const time = duration === undefined ? "not run" : `${Math.round(duration / 1_000)} s`;
@@ -64,7 +54,7 @@ function printMachineSteps() {
 
 /** Candidates for `*.slow.test.ts`. No duration fails a run, since hosts differ too much. */
 function printSlowestQuickFiles() {
-  const files = (JSON.parse(read("unit.json") ?? "null")?.testResults ?? [])
+  const files = (attemptIn(folder, "unit").report?.testResults ?? [])
     .map(({ name, startTime, endTime }) => ({ name, seconds: (endTime - startTime) / 1_000 }))
     .toSorted((a, b) => b.seconds - a.seconds);
   if (files.length > 0) console.log("\nThe slowest files of npm test:");
@@ -72,20 +62,39 @@ function printSlowestQuickFiles() {
     console.log(`${seconds.toFixed(0).padStart(5)} s  ${relative(".", name)}`);
 }
 
-/**
- * @param {string} name
- * @param {number | undefined} seconds
- * @param {number} processorSeconds NaN if the suite had no cgroup.
- */
-function columns(name, seconds, processorSeconds) {
-  const duration = seconds === undefined ? "not run" : minutes(seconds);
-  const processor = Number.isNaN(processorSeconds) ? "unknown" : minutes(processorSeconds);
-  return `${name.padEnd(12)}${duration.padStart(9)}${processor.padStart(11)}`;
+/** @param {Attempt[]} attempts */
+function printAttempts(attempts) {
+  printRow(["suite", "run", "commit", "duration", "processor", "result"]);
+  for (const attempt of attempts) {
+    const { suite, commit, seconds, processorSeconds, status, verdict, passed, failed } = attempt;
+    const run = commit && basename(attempt.folder);
+    const result = status === undefined ? verdict : `${verdict} (${passed} of ${passed + failed})`;
+    printRow([suite, run, commit, minutes(seconds), minutes(processorSeconds), result]);
+  }
+  const ofThisRun = attempts.filter((attempt) => attempt.folder === folder);
+  const processorTime = minutes(sum(ofThisRun, "processorSeconds"));
+  printRow(["this run", "", "", minutes(Number(totalSeconds)), processorTime, ""]);
+}
+
+/** @param {string[]} cells */
+function printRow([suite, run, commit, duration, processor, result]) {
+  const times = `${duration.padStart(9)}${processor.padStart(11)}`;
+  console.log(
+    `${suite.padEnd(12)}${run.padEnd(22)}${commit.padEnd(15)}${times}  ${result}`.trimEnd(),
+  );
 }
 
 /** @param {number} seconds */
 function minutes(seconds) {
-  return `${(seconds / 60).toFixed(1)} min`;
+  return Number.isNaN(seconds) ? "-" : `${(seconds / 60).toFixed(1)} min`;
+}
+
+/**
+ * @param {Attempt[]} attempts
+ * @param {"passed" | "failed" | "processorSeconds"} field
+ */
+function sum(attempts, field) {
+  return attempts.reduce((total, attempt) => total + attempt[field], 0);
 }
 
 /**
