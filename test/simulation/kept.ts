@@ -52,7 +52,12 @@ const FAULTS: Record<string, Happening> = {
   },
   "new machines do not boot": flawedMachines({ kind: "never-boots" }),
   "new machines lack Consul": flawedMachines({ kind: "no-consul" }),
-  "the registry is away": flawedMachines({ kind: "tasks-fail", how: "pull", jobs: ["db"] }),
+  "the registry is away": (cluster, allowance) => {
+    const failure = { kind: "tasks-fail", how: "pull", jobs: ["db"] };
+    flawedMachines(failure)(cluster, allowance);
+    // Unlike a flaw of the image, the outage also ends for the machines that were launched during the outage.
+    cluster.world.clock.in(FAULT_SECONDS, () => Object.assign(failure, { jobs: [] }));
+  },
   "the first volume is deployed again": (cluster) => cluster.deploy({}, cluster.firstDisk),
   "the node is released": ({ world, first }) => world.ask("Release Nodes", { nodes: [first] }),
   "the replacement is requested again": (cluster) => cluster.replace(),
