@@ -143,6 +143,8 @@ async function openView(
   );
   const around: Surroundings = {
     isEmptied: isWithin(2 / 3, time) && (await isGroupEmptied(pass)),
+    // Without the hook, `replaceFirst` has already waited for the replacement in vain.
+    isReplacedFirst: time.limit === "hook" && pass.record.progress.replacedAt !== undefined,
     isScaled,
     isGrowing: isScaled && hasTimeForBoot(time) && (await mayGetNodes(pass, time)),
     isNodeComing: true,
@@ -200,7 +202,8 @@ async function readPool(pass: DrainPass, { node, around }: View): Promise<Partia
 /** Whether the drain might wait for the service's capacity. */
 function isAtRisk(pass: DrainPass, view: View, entry: Entry): boolean {
   const { state, hasMigratingDisk } = moveOf(pass, view, entry);
-  return view.around.isGrowing || view.around.isEmptied || hasMigratingDisk || state === "last";
+  const { isGrowing, isEmptied, isReplacedFirst } = view.around;
+  return isGrowing || isEmptied || isReplacedFirst || hasMigratingDisk || state === "last";
 }
 
 async function readAtRisk(pass: DrainPass, view: View): Promise<Partial<View>> {

@@ -18,6 +18,7 @@ const WEB = { ...SINGLE, name: "web", state: "safe", isReplicated: true };
 const LEAVING = { ...WEB, state: "leaving" };
 const DISK = { ...WEB, hasMigratingDisk: true };
 const COMING = { isNodeComing: true };
+const REPLACED = { ...COMING, isReplacedFirst: true };
 
 /** For how long the drain waits while nothing changes. */
 function secondsWaited(limit: DrainTime["limit"], moves, around, stopSeconds = 5): number {
@@ -46,6 +47,21 @@ describe("the seconds that a drain waits at a hook, and after a Spot warning", (
     ["a service with replicas elsewhere", [{ ...WEB, ...NOWHERE }], COMING, 0, 0],
     ["that in an emptied group", [{ ...WEB, ...NOWHERE }], { ...COMING, isEmptied: true }, 300, 0],
     ["that in a growing pool", [{ ...WEB, ...NOWHERE }], { isGrowing: true }, 600, 0],
+    [
+      "a replica that needs a retired host's replacement",
+      [{ ...WEB, ...NOWHERE }],
+      REPLACED,
+      300,
+      0,
+    ],
+    [
+      "such a replica beside a service that is down",
+      [{ ...WEB, ...NOWHERE }, DOWN],
+      REPLACED,
+      0,
+      0,
+    ],
+    ["such a replica of a service that is down", [{ ...DOWN, ...NOWHERE }], REPLACED, 0, 0],
     ["a disk, while no node is coming", [{ ...DISK, ...NOWHERE }], {}, 0, 0],
     ["a disk, even beside a service that is down", [{ ...DISK, ...NOWHERE }, DOWN], COMING, 300, 0],
     [

@@ -111,6 +111,16 @@ const STORIES = [
       60: ask("Replace Nodes"),
     },
   },
+  ...[true, false].map((launchesFirst) => ({
+    name: `a replica serves until its retired host's replacement has booted; the group launches first: ${launchesFirst}`,
+    setting: {
+      jobs: [{ id: "shop", count: 4, check: true, memoryMb: 35_000 }],
+      drainTimeoutSeconds: 900,
+      launchesFirst,
+      asFound: { hasConsul: false, pools: [], withoutLaunchHook: { bootSeconds: 101 } },
+    },
+    scenes: { 0: (world) => world.maintenance.schedule(world.first, "instance-retirement", 1_265) },
+  })),
   {
     name: "observe takes a drain back",
     setting: { jobs: [{ id: "report", type: "batch", count: 4, runsSeconds: 1_000 }] },
