@@ -57,6 +57,22 @@ it.each([FULL.jobs, () => [WIKI]])(
   },
 );
 
+it.each([
+  ["at the hook", false],
+  ["without a hook", true],
+])(
+  "a replica waits five minutes for a replacement that never comes, %s",
+  async (_, launchesFirst) => {
+    const pool = await twinPool({ jobs: () => [{ id: "shop", count: 3, memoryMb: 3_000 }] });
+    Object.assign(pool.aws.autoScaling.group(CLIENTS), { launchesFirst, lacksCapacity: true });
+    schedule(pool);
+    await pool.clock.advance(330);
+    expect(pool.nomad.serving("shop")).toHaveLength(3);
+    await pool.clock.advance(120);
+    expect(pool.history()).toContain("empty: every allocation has stopped");
+  },
+);
+
 function makeServer({ nomad, aws, id }: Pool): void {
   Object.assign(nomad.servers.all[0], { address: `${aws.ec2.get(id).privateIpAddress}:4647` });
 }
