@@ -32,13 +32,20 @@ const WRITING_TESTS = {
   "scenarios/setup-script": "stops a roll with its words",
   "scenarios/kept-handover":
     "if it was seen empty|is left behind without proof|the owner reads its error",
-  "scenarios/failed-roll-is-reported": "the owner is paged until a machine joins",
+  "scenarios/failed-roll-is-reported": "the owner is paged until the group launches",
   "scenarios/cause-of-ten-incidents": "a bad image, created",
   "scenarios/shared-node-id": "both instances are a problem",
   "scenarios/zone-returns": "a suspension that Drover finds",
   "run-runbook/roll-good-image": "its registry is away for a minute as it moves",
   "servers/protection": "an owner's protection stays",
   "sweep/groups-and-hooks": "while it lacks its terminate hook",
+  "heal-node/reboot": "a hung host returns with its data",
+  "scenarios/trial-keeps-nodes": "fallbacks that return after the trial",
+  "scenarios/trial-needs-work": "says that its image is untried",
+  "scenarios/trial-of-unhealthy-instances": "has found three new instances unhealthy",
+  "scenarios/roll-names-a-job-setting": "default migrate block",
+  "scenarios/others-act-on-a-node": "plan rejection tracker",
+  "sweep/shared-names": "a shared name sends one mail",
 };
 /** A field from each of those files, which shows that its titles still match. */
 const WRITTEN_FIELDS = [
@@ -54,6 +61,14 @@ const WRITTEN_FIELDS = [
   "isRetried",
   "isReleased",
   "groupsWithoutHook",
+  "hadJoined",
+  "reboot",
+  "keeping",
+  "untried",
+  "unhealthy",
+  "isExplainedByJob",
+  "hasRejectedPlans",
+  "sharedNames",
 ];
 
 const root = mkdtempSync(join(tmpdir(), "drover upgrade-"));
@@ -149,7 +164,8 @@ it("an attached cluster is upgraded, gets the new settings, and is rolled back",
   const upgraded = await switchDuringCordon(last, current);
 
   const [{ name: _, ...group }] = backup.groups;
-  const groups = [{ ...group, prefix: "clients-", keepTerminateHook: true }];
+  const heal = { ...group.heal, enabled: true, reboot: true };
+  const groups = [{ ...group, prefix: "clients-", keepTerminateHook: true, heal }];
   writeFileSync(file, stringify({ ...backup, groups }));
   await current.drover("deploy --yes");
   const clients = cluster.aws.autoScaling.group("clients-v1");
