@@ -16,14 +16,17 @@ concurrency:
 
 jobs:
   list:
-    if: github.event_name != 'schedule'
     runs-on: ubuntu-latest
     outputs:
       suites: ${{ steps.list.outputs.suites }}
     steps:
       - uses: actions/checkout@v4
+      # New seeds can find faults that are older than a change, so they judge no push and no pull request.
       - id: list
-        run: echo "suites=$(.ci/run --list | jq --null-input --raw-input --compact-output '[inputs]')" >>"$GITHUB_OUTPUT"
+        run: |
+          suites=gate
+          if [ "$GITHUB_EVENT_NAME" = schedule ]; then suites=$(.ci/run --list && echo explore); fi
+          echo "suites=$(jq --null-input --raw-input --compact-output '[inputs]' <<<"$suites")" >>"$GITHUB_OUTPUT"
 
   check:
     name: ${{ matrix.suite }}
@@ -38,45 +41,27 @@ jobs:
       image: node:24-bookworm
       # The test hosts need namespaces, cgroups and loop devices.
       options: --privileged --cgroupns=host --volume /dev:/dev
-    timeout-minutes: 60
+    # On two slow cores, the gate takes up to 55 minutes, and the longest suite, machines, over two hours.
+    timeout-minutes: ${{ matrix.suite == 'gate' && 90 || 240 }}
     steps:
       - uses: actions/checkout@v4
         with:
-          # The suite install builds the last release from its commit.
-          fetch-depth: ${{ matrix.suite == 'install' && '0' || '1' }}
+          # The tests of upgrades and rollbacks run the last release from its commit.
+          fetch-depth: 0
       # The checkout belongs to the runner's user, and the container runs as root.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - name: Install what the tests need
         run: apt-get update && apt-get install --yes --no-install-recommends python3-venv
       - uses: mamba-org/setup-micromamba@v2
-      # A suite that is named runs whole, so the jobs together are `.ci/run all`.
-      - run: .ci/run ${{ matrix.suite }}
+      # A suite that is named runs whole, so the nightly jobs together are `.ci/run all` and `.ci/run explore`.
+      - run: .ci/run ${{ matrix.suite != 'gate' && matrix.suite || '' }}
       - name: Keep the logs
-        if: failure()
+        if: failure() || cancelled()
         uses: actions/upload-artifact@v4
         with:
           name: logs-${{ matrix.suite }}
           path: |
             .drover/ci
             .drover/e2e-logs
-          include-hidden-files: true
-          if-no-files-found: ignore
-
-  # New seeds can find faults that are older than a change, so they judge no push and no pull request.
-  explore:
-    if: github.event_name == 'schedule'
-    runs-on: ubuntu-latest
-    container:
-      image: node:24-bookworm
-    timeout-minutes: 60
-    steps:
-      - uses: actions/checkout@v4
-      - run: .ci/run explore
-      - name: Keep the logs
-        if: failure()
-        uses: actions/upload-artifact@v4
-        with:
-          name: logs-explore
-          path: .drover/ci
           include-hidden-files: true
           if-no-files-found: ignore

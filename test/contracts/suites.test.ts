@@ -3,6 +3,7 @@ import { spawnSync } from "node:child_process";
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, it } from "vitest";
+import { parse } from "yaml";
 import { existing } from "../helpers/globs.ts";
 import { REPOSITORY } from "../helpers/samples.ts";
 
@@ -46,4 +47,17 @@ it("a glob in vitest.config.ts that matches no file is an error", () => {
 it("new seeds are no part of all suites", () => {
   expect(suites()).toContain("simulation");
   expect(suites()).not.toContain("explore");
+});
+
+it.each([
+  ["push", () => ["gate"]],
+  ["pull_request", () => ["gate"]],
+  ["schedule", () => [...suites(), "explore"]],
+])("the GitHub workflow chooses its jobs for a %s", (GITHUB_EVENT_NAME, expected) => {
+  const { on, jobs } = parse(read(".github/workflows/ci.yml"));
+  const script = `{ ${jobs.list.steps.at(-1).run} } | cat`;
+  const env = { PATH: process.env.PATH, GITHUB_EVENT_NAME, GITHUB_OUTPUT: "/dev/stdout" };
+  const { stdout } = spawnSync("bash", ["-ec", script], { cwd: REPOSITORY, env, encoding: "utf8" });
+  expect(on).toHaveProperty(GITHUB_EVENT_NAME);
+  expect(stdout).toBe(`suites=${JSON.stringify(expected())}\n`);
 });
