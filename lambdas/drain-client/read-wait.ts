@@ -143,8 +143,7 @@ async function openView(
   );
   const around: Surroundings = {
     isEmptied: isWithin(2 / 3, time) && (await isGroupEmptied(pass)),
-    // Without the hook, `replaceFirst` has already waited for the replacement in vain.
-    isReplacedFirst: time.limit === "hook" && pass.record.progress.replacedAt !== undefined,
+    isReplacedFirst: pass.record.progress.replacedAt !== undefined,
     isScaled,
     isGrowing: isScaled && hasTimeForBoot(time) && (await mayGetNodes(pass, time)),
     isNodeComing: true,
@@ -202,8 +201,7 @@ async function readPool(pass: DrainPass, { node, around }: View): Promise<Partia
 /** Whether the drain might wait for the service's capacity. */
 function isAtRisk(pass: DrainPass, view: View, entry: Entry): boolean {
   const { state, hasMigratingDisk } = moveOf(pass, view, entry);
-  const { isGrowing, isEmptied, isReplacedFirst } = view.around;
-  return isGrowing || isEmptied || isReplacedFirst || hasMigratingDisk || state === "last";
+  return view.around.isGrowing || view.around.isEmptied || hasMigratingDisk || state === "last";
 }
 
 async function readAtRisk(pass: DrainPass, view: View): Promise<Partial<View>> {
@@ -227,15 +225,26 @@ async function withService(pass: DrainPass, entry: Entry): Promise<Entry[]> {
   return service ? [{ ...entry, service, group: service.group }] : [];
 }
 
-/** Nomad moves all jobs at once, so the other jobs, and those of other leaving nodes, may take the capacity first. */
+/** A requested replacement is awaited for the other services too. They are tested apart, so that they hide no shortage of a service at risk. */
 async function readShortages(pass: DrainPass, view: View): Promise<Partial<View>> {
+  const entries = await withShortages(pass, view, (each) => isAtRisk(pass, view, each));
+  if (!view.around.isReplacedFirst || entries.some(({ shortage }) => shortage)) return { entries };
+  return { entries: await withShortages(pass, view, (each) => !isAtRisk(pass, view, each)) };
+}
+
+/** Nomad moves all jobs at once, so the jobs that are not tested, and those of other leaving nodes, may take the capacity first. */
+async function withShortages(
+  pass: DrainPass,
+  view: View,
+  isTested: (entry: Entry) => boolean,
+): Promise<Entry[]> {
   const demands = view.entries.flatMap((entry) =>
     (entry.service ? demandsOf(entry.service, pass.policies.disruption) : replicasOf(entry)).map(
-      (demand) => ({ ...demand, isReserved: !isAtRisk(pass, view, entry) }),
+      (demand) => ({ ...demand, isReserved: !isTested(entry) }),
     ),
   );
   const { unplaced } = await readPlacement(pass, view.node, demands, new Set(view.competing));
-  const entries = view.entries.map((entry) => {
+  return view.entries.map((entry) => {
     const isOwn = ({ group }: Demand): boolean => group === entry.group;
     const countIn = (all: readonly Demand[]): number =>
       all.filter(isOwn).reduce((sum, { count = 1 }) => sum + count, 0);
@@ -245,7 +254,6 @@ async function readShortages(pass: DrainPass, view: View): Promise<Partial<View>
       shortage: first && { why: first.why, isTotal: countIn(unplaced) >= countIn(demands) },
     };
   });
-  return { entries };
 }
 
 function replicasOf({ own, group }: Entry): Demand[] {

@@ -18,7 +18,6 @@ const WEB = { ...SINGLE, name: "web", state: "safe", isReplicated: true };
 const LEAVING = { ...WEB, state: "leaving" };
 const DISK = { ...WEB, hasMigratingDisk: true };
 const COMING = { isNodeComing: true };
-const REPLACED = { ...COMING, isReplacedFirst: true };
 
 /** For how long the drain waits while nothing changes. */
 function secondsWaited(limit: DrainTime["limit"], moves, around, stopSeconds = 5): number {
@@ -47,21 +46,6 @@ describe("the seconds that a drain waits at a hook, and after a Spot warning", (
     ["a service with replicas elsewhere", [{ ...WEB, ...NOWHERE }], COMING, 0, 0],
     ["that in an emptied group", [{ ...WEB, ...NOWHERE }], { ...COMING, isEmptied: true }, 300, 0],
     ["that in a growing pool", [{ ...WEB, ...NOWHERE }], { isGrowing: true }, 600, 0],
-    [
-      "a replica that needs a retired host's replacement",
-      [{ ...WEB, ...NOWHERE }],
-      REPLACED,
-      300,
-      0,
-    ],
-    [
-      "such a replica beside a service that is down",
-      [{ ...WEB, ...NOWHERE }, DOWN],
-      REPLACED,
-      0,
-      0,
-    ],
-    ["such a replica of a service that is down", [{ ...DOWN, ...NOWHERE }], REPLACED, 0, 0],
     ["a disk, while no node is coming", [{ ...DISK, ...NOWHERE }], {}, 0, 0],
     ["a disk, even beside a service that is down", [{ ...DISK, ...NOWHERE }, DOWN], COMING, 300, 0],
     [
@@ -88,6 +72,41 @@ describe("the seconds that a drain waits at a hook, and after a Spot warning", (
       hook,
       spot,
     ]);
+  });
+});
+
+describe("the seconds that a replica waits for the replacement of its retired host", () => {
+  const shop = { ...WEB, ...NOWHERE };
+  const around = { ...COMING, isReplacedFirst: true };
+
+  it.each([
+    ["alone", [shop], {}, 300],
+    ["if the replica fits elsewhere", [WEB], {}, 0],
+    ["if its service is down", [{ ...shop, state: "down" }], {}, 0],
+    ["once the replacement has joined", [shop], { isNodeComing: false }, 0],
+    ["beside a service that is down", [shop, DOWN], {}, 0],
+    ["beside a migrating disk", [shop, DISK], {}, 0],
+    ["beside a slow migration", [shop, { ...WEB, migrationSeconds: 400 }], {}, 85],
+  ])("%s", (_, moves, changes, seconds) => {
+    expect(secondsWaited("hook", moves, { ...around, ...changes })).toBe(seconds);
+  });
+
+  it("beside a task that is slow to stop", () => {
+    expect(secondsWaited("hook", [shop], around, 400)).toBe(100);
+  });
+
+  it("a neighbour's surge begins meanwhile", () => {
+    const time = {
+      limit: "hook",
+      spentSeconds: 0,
+      leftSeconds: 900,
+      stopSeconds: 5,
+      forceInSeconds: 885,
+    };
+    expect(waitOf([shop, SURGING], around, time)).toMatchObject({
+      surges: true,
+      capacity: { pace: "boot" },
+    });
   });
 });
 

@@ -112,7 +112,7 @@ const STORIES = [
     },
   },
   ...[true, false].map((launchesFirst) => ({
-    name: `a replica serves until its retired host's replacement has booted; the group launches first: ${launchesFirst}`,
+    name: `a retirement awaits the new node (${launchesFirst ? "launch" : "terminate"} first)`,
     setting: {
       jobs: [{ id: "shop", count: 4, check: true, memoryMb: 35_000 }],
       drainTimeoutSeconds: 900,
