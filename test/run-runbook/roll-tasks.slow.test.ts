@@ -59,7 +59,7 @@ describe("a system job", () => {
     [["ingress"], "done", 0],
   ])("that fits on no new node, with acceptDowntime %s", async (acceptDowntime, outcome, left) => {
     const world = await pool(OWNED, { ...INGRESS, cpu: 1_500 });
-    world.cluster.releaseImage(GROUP, { resources: { cpu: 1_000, memory: 8_000 } });
+    world.cluster.releaseImage(GROUP, { resources: { cpu: 1_000, memoryMb: 8_000 } });
     const finished = await world.runToEnd("Roll Group", { group: GROUP, acceptDowntime });
     expect([finished?.outcome, oldNodesLeft(world)], finished?.why).toEqual([outcome, left]);
   });

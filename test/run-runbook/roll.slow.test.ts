@@ -259,13 +259,29 @@ outsideGate(() => {
       expect(scenario.run(id)?.finished?.outcome).toBe("done");
     });
 
-    it("by a new node that is not a replacement and has to be healed", async () => {
+    it("by a new node that is not a replacement and has to be healed after the trial", async () => {
+      const { scenario, id, autoScaling } = await settling({ group: { instances: 8 } });
+      startSweeping(scenario);
+      autoScaling.setDesiredCapacity(GROUP, 9);
+      await scenario.clock.advance(300);
+      const { instanceId } = members(scenario).at(-1);
+      await scenario.until(() => left(scenario).length < 7, 1_800);
+      await scenario.cluster.breakAgent(instanceId, "nomad");
+      const isAwaited = () =>
+        JSON.stringify(scenario.run(id).waiting ?? "").includes(`${instanceId} is not healthy`);
+      await scenario.until(isAwaited, 600);
+      expect(await scenario.ended(id, DAY)).toMatchObject({ outcome: "done" });
+    });
+
+    it("unless such a node has to be healed during the trial, whose fallback then returns", async () => {
       const { scenario, id, autoScaling } = await settling();
       startSweeping(scenario);
       autoScaling.setDesiredCapacity(GROUP, 3);
       await scenario.clock.advance(300);
       await scenario.cluster.breakAgent(members(scenario).at(-1).instanceId, "nomad");
-      expect(await scenario.ended(id, DAY)).toMatchObject({ outcome: "done" });
+      expect(await scenario.ended(id, DAY)).toMatchObject({ outcome: "stopped" });
+      await scenario.clock.advance(60);
+      expect(left(scenario).map((each) => scenario.node(each).eligible)).toEqual([true]);
     });
 
     it("by a scale-in that terminates the first replacement, and tries the image on one node again", async () => {
