@@ -45,7 +45,7 @@ outsideGate(() => {
     expect(JSON.stringify(await plan())).not.toMatch(/Synthesizing|u001b/);
     pretendTerminal();
     const { stdout, stderr } = await plan();
-    expect(stderr).toMatch(/^Synthesizing/);
+    expect(stderr).toMatch(/^Deployment shop .*\nSynthesizing/);
     for (const label of ["safe", "Verdict: safe"]) expect(stdout).toContain(`\u001b[32m${label}`);
   });
 
