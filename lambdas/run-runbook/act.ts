@@ -131,9 +131,17 @@ async function cordon(pass: RunPass): Promise<void> {
   const { cordon } = pass.record;
   if (!cordon) return;
   const nomad = await pass.ports.nomad();
-  const text = `made ${cordon.nodes.length} outdated nodes ineligible, so that allocations move to new ones`;
+  const { cordoned, others } = kindsOfNodes(pass);
+  const text = `made ${cordon.nodes.length} ${cordoned} nodes ineligible, so that allocations move to ${others} ones`;
   await pass.act(text, () => cordonNodes(cordon.nodes, nomad));
   pass.update({ cordon: { ...cordon, isSet: true } });
+}
+
+/** Once a failing task has stopped the roll, the roll cordons the new nodes instead of the outdated ones. */
+function kindsOfNodes({ record: { surge } }: RunPass): { cordoned: string; others: string } {
+  return surge?.avoid && surge.surplus?.length
+    ? { cordoned: "new", others: "old" }
+    : { cordoned: "outdated", others: "new" };
 }
 
 /**
@@ -158,9 +166,10 @@ async function uncordon(pass: RunPass, group: GroupName, why: string): Promise<v
     pass.now,
   );
   for (const id of drained) pass.saw(`${id} stays ineligible: somebody has drained it`);
+  const { cordoned } = kindsOfNodes(pass);
   if (hold && hold.why !== cordon.heldBy)
-    pass.saw(`outdated nodes stay cordoned, since ${hold.why}`);
-  if (!hold) pass.did(`made the outdated nodes eligible again: ${why}`);
+    pass.saw(`${cordoned} nodes stay cordoned, since ${hold.why}`);
+  if (!hold) pass.did(`made the ${cordoned} nodes eligible again: ${why}`);
   pass.update({
     cordon: hold && { ...cordon, nodes: left, heldBy: hold.why },
     uncordonedAt: pass.now,
