@@ -138,8 +138,9 @@ async function cordon(pass: RunPass): Promise<void> {
 }
 
 /** Once a failing task has stopped the roll, the roll cordons the new nodes instead of the outdated ones. */
-function kindsOfNodes({ record: { surge } }: RunPass): { cordoned: string; others: string } {
-  return surge?.avoid && surge.surplus?.length
+function kindsOfNodes({ record }: RunPass): { cordoned: string; others: string } {
+  const { cordon, surge } = record;
+  return cordon?.nodes.every(({ nodeId }) => surge?.avoid?.some((id) => id === nodeId))
     ? { cordoned: "new", others: "old" }
     : { cordoned: "outdated", others: "new" };
 }

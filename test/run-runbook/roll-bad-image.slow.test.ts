@@ -158,6 +158,36 @@ outsideGate(() => {
     expect(world.runs[0].stayed).toEqual(old);
   });
 
+  it("a service that begins to crash while the new node's drain lacks capacity returns", async () => {
+    const crash = (jobs: string[]) => ({ how: "crash", hitsRunning: true, jobs });
+    let oldNodeReplicas = 0;
+    const play = ({ world, nomad, clock, onFirstMove, isNew, every }) =>
+      onFirstMove("worker", ({ nodeId }) => {
+        const steps = [
+          {
+            after: "made the node eligible again",
+            act: () => nomad.registerJob({ id: "cache", memoryMb: 40_000 }),
+          },
+          { after: "web (group g) has no capacity", act: () => clock.in(30, breakApi) },
+        ];
+        function breakApi() {
+          nomad.setFault(nodeId, crash(APP));
+          clock.in(90, () => {
+            oldNodeReplicas = nomad
+              .serving("api")
+              .filter(({ nodeName }) => !isNew(nodeName)).length;
+          });
+        }
+        clock.in(300, () => nomad.setFault(nodeId, crash(["worker"])));
+        every(1, () => {
+          if (steps[0] && world.journal.some(({ text }) => text.includes(steps[0].after)))
+            steps.shift().act();
+        });
+      });
+    await patch(1, { pool: { maxSize: 2 }, job: FOR_EVER, play });
+    expect(oldNodeReplicas).toBe(2);
+  });
+
   it("local data keeps a crashing service on a rejected node, but not its neighbours", async () => {
     const play = ({ nomad, clock, onFirstMove }) =>
       onFirstMove("worker", ({ nodeId }) => {

@@ -76,8 +76,16 @@ async function fillOldNodes({ cluster: { nomad }, clock, instances }) {
   for (const node of added) nomad.writes.setEligibility(node, true);
 }
 
-it("the group gets its original size although the old nodes are full", async () => {
-  const { size, onNewNodes, journal } = await failedRoll({ atStop: fillOldNodes });
+it.each([
+  ["the old nodes are full", () => {}],
+  ["a corrected image also outdates the new nodes", (cluster) => cluster.releaseImage(GROUP, {})],
+])("the group gets its original size although %s", async (_when, change) => {
+  const { size, onNewNodes, journal } = await failedRoll({
+    async atStop(world) {
+      change(world.cluster);
+      await fillOldNodes(world);
+    },
+  });
   expect(size, journal).toBe(3);
   expect(onNewNodes).not.toEqual([]);
 });
