@@ -9,7 +9,7 @@ import { expect, it, onTestFinished } from "vitest";
 import { REPOSITORY } from "../helpers/samples.ts";
 
 const NPM = `#!/bin/bash
-if [[ " $* " = *" $FAILS "* ]]; then exit 1; fi
+if [[ " $* $MACHINES_STORY " = *" \${FAILS:-none} "* ]]; then exit 1; fi
 if [[ " $* " = *" $HANGS "* ]]; then trap 'exit 0' TERM; sleep 600 & touch .drover/hanging; wait; fi
 if [ "$1" = test ]; then file=\${*: -1}; echo "$REPORT" >"\${file#*=}"; fi
 `;
@@ -124,4 +124,10 @@ it.each([["--resume"], ["lint", "--resume"]])("only `all` can be resumed: %s", a
     status: 2,
     errors: expect.stringContaining(".ci/run all --resume"),
   });
+});
+
+it("the suite machines plays its own story, whichever the environment names", async () => {
+  const { run, first } = newRepository();
+  const { attemptsOf } = await run(["machines"], { MACHINES_STORY: "site", FAILS: "site" });
+  expect(attemptsOf("machines")).toEqual([`${first} ok`]);
 });
