@@ -1,5 +1,6 @@
 import { describe, expect, it } from "vitest";
 import { PortError } from "../../core/engine/ports/index.ts";
+import { wrap } from "../helpers/crash.ts";
 import {
   LAUNCH_HOOK,
   startSettledSweeping,
@@ -247,6 +248,29 @@ it.each([
     outcome,
     why: expect.stringContaining(why),
   });
+});
+
+it.each([
+  ["one fallback", false, 1],
+  ["another fallback for a node whose allocations can't be read", true, 2],
+])("the trial of a pool without services keeps %s", async (_what, timesOut, fallbacks) => {
+  const unread = new Set();
+  const around = (carryOut, [nodeId] = [], name = "") =>
+    name === "allocations" && unread.has(nodeId)
+      ? Promise.reject(new PortError("nomad", "unavailable", "timed out"))
+      : carryOut();
+  const world = await Runbooks.atWork({
+    group: { instances: 2, maxSize: 4, image: {}, hooks: [LAUNCH_HOOK, TERMINATE_HOOK] },
+    config: WHOLE_CLUSTER,
+    runPorts: (ports) => ({ ...ports, nomad: async () => wrap(await ports.nomad(), around) }),
+  });
+  world.cluster.nomad.stopJob("web");
+  const id = roll(world);
+  await world.until(() => world.run(id)?.nodes?.length > 0);
+  const other = world.instances.find((each) => each !== world.run(id).nodes[0].nodeId);
+  if (timesOut) unread.add(world.cluster.nodeId(other));
+  await world.clock.advance(600);
+  expect(world.run(id).nodes.filter(({ isFallback }) => isFallback)).toHaveLength(fallbacks);
 });
 
 it("patching rejects an image on which a job fails, and takes it back", async () => {

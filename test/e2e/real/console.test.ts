@@ -290,8 +290,15 @@ it("shows a roll as squares that change colour, and forced work above voluntary 
   await sees(card("Latest runs"), /Drain Nodes.*Roll Group/s);
   await inspect("runs");
   await page.keyboard.type("go");
-  // During its trial, the roll stays at the extra instance and the fallback.
-  await sees(card("Pool batch"), /0 unavailable.*20 outdated(?=.*1 ready)(?=.*1 ineligible)/s);
+  // During its trial, the roll stays at the extra instance and its fallbacks. It drains a further node if Nomad's answers time out.
+  await expect
+    .poll(async () => {
+      const fallbacks = BATCH.filter((id) => !nomadNode(id).eligible).length;
+      const counts = [`${BATCH.length - fallbacks} outdated`, "1 ready", `${fallbacks} ineligible`];
+      const shown = await card("Pool batch").innerText();
+      return ["0 unavailable", ...counts].filter((text) => !RegExp(`\\b${text}`).test(shown));
+    })
+    .toEqual([]);
   occupy(LEAVING, "export", 2);
   occupy(BATCH.at(-1) ?? "", "render", 1);
   cluster.aws.autoScaling.terminateInstance(LEAVING, false);
