@@ -57,6 +57,9 @@ function ingressStopped(world: World, broken: Broken): void {
   world.between.add((carryOut, name, [nodeId, request]) => {
     const id = name === "nomad.drain" && !request.ignoreSystemJobs && world.instanceOf(nodeId);
     if (!id || !world.group.members.get(id)?.target || world.touched.has(id)) return carryOut();
+    // Nomad itself stops the ingress of a node that has been down.
+    const isWanted = (each) => each.nodeId === nodeId && each.desiredStatus === "run";
+    if (!world.cluster.nomad.state.ofJob(`default/${INGRESS.id}`).some(isWanted)) return carryOut();
     const { rebalance, health } = world.setting;
     const mayKeep = request.meta[KEEP_INSTANCE_META_KEY] || [rebalance, health].includes("drain");
     const isAllowed = mayKeep && loadBalancer.healthCheckType === "EC2";

@@ -18,6 +18,11 @@ const OWNER_SECONDS = 2 * 3_600;
 
 const hungHosts = new WeakMap<World, Map<string, Hang>>();
 
+export function hasHungHost(world: World): boolean {
+  const hung = [...(hungHosts.get(world)?.keys() ?? [])];
+  return hung.some((id) => world.runs(id) && world.findNode(id)?.status !== "ready");
+}
+
 export function hostHangs(kind: Hang): Happening {
   return async (world) => {
     const id = world.hostsOf(DATA_JOB.id).find((each) => world.isServing(each));

@@ -7,6 +7,7 @@ import { type ModelNode, terminal } from "../../local/nomad/state.ts";
 import type { NodeFault } from "../../local/nomad/task-faults.ts";
 import { ask } from "../helpers/runbooks.ts";
 import { GROUP } from "../helpers/scenario.ts";
+import { hasHungHost } from "./hangs.ts";
 import type { Happening } from "./operations.ts";
 import { awaitsRescheduling, hasLocalData, holdsData } from "./policy.ts";
 import type { Broken, Invariant, World } from "./world.ts";
@@ -169,7 +170,8 @@ function downForLong(world: World, broken: Broken): void {
     for (const { id } of world.setting.jobs) {
       if (
         world.cluster.nomad.serving(id).length > 0 ||
-        (hasDrainedFirst && hasNoWayBack(world, id))
+        (hasDrainedFirst && hasNoWayBack(world, id)) ||
+        awaitsHungHost(world, id)
       )
         servedAt.set(id, now);
       if (secondsBetween(servedAt.get(id) ?? now, now) > THERE_AND_BACK_SECONDS)
@@ -178,6 +180,11 @@ function downForLong(world: World, broken: Broken): void {
     if (now <= world.busyUntil) world.clock.in(LOOK_SECONDS, look);
   };
   world.clock.in(0, look);
+}
+
+/** While Drover keeps a hung host for its data, a pool at its maximum may have no capacity for that host's other services. */
+function awaitsHungHost(world: World, id: string): boolean {
+  return hasHungHost(world) && fitsNowhere(world, world.cluster.nomad.job(id));
 }
 
 /** A roll that may not add an instance can replace the last old node with capacity for a job before a late crash shows. */
