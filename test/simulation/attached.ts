@@ -54,12 +54,17 @@ export const GROUP_INVARIANTS: Readonly<Record<string, Invariant>> = {
 function ingressStopped(world: World, broken: Broken): void {
   const { loadBalancer } = world.setting.asFound ?? {};
   if (!loadBalancer) return;
+  // The nodes whose ingress Nomad has stopped because they were down, and has not placed again.
+  const lost = new Set<string>();
+  world.cluster.nomad.onAllocationChange(({ job, nodeId, desiredStatus, clientStatus }) => {
+    if (job.id !== INGRESS.id) return;
+    if (clientStatus === "lost") lost.add(nodeId);
+    else if (desiredStatus === "run") lost.delete(nodeId);
+  });
   world.between.add((carryOut, name, [nodeId, request]) => {
     const id = name === "nomad.drain" && !request.ignoreSystemJobs && world.instanceOf(nodeId);
     if (!id || !world.group.members.get(id)?.target || world.touched.has(id)) return carryOut();
-    // Nomad itself stops the ingress of a node that has been down.
-    const isWanted = (each) => each.nodeId === nodeId && each.desiredStatus === "run";
-    if (!world.cluster.nomad.state.ofJob(`default/${INGRESS.id}`).some(isWanted)) return carryOut();
+    if (lost.has(nodeId)) return carryOut();
     const { rebalance, health } = world.setting;
     const mayKeep = request.meta[KEEP_INSTANCE_META_KEY] || [rebalance, health].includes("drain");
     const isAllowed = mayKeep && loadBalancer.healthCheckType === "EC2";

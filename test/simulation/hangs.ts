@@ -18,9 +18,16 @@ const OWNER_SECONDS = 2 * 3_600;
 
 const hungHosts = new WeakMap<World, Map<string, Hang>>();
 
-export function hasHungHost(world: World): boolean {
-  const hung = [...(hungHosts.get(world)?.keys() ?? [])];
-  return hung.some((id) => world.runs(id) && world.findNode(id)?.status !== "ready");
+/** Whether a hung host that has neither returned nor ended had a replica of the job. */
+export function wasOnHungHost(world: World, jobId: string): boolean {
+  const { state } = world.cluster.nomad;
+  return [...(hungHosts.get(world)?.keys() ?? [])].some((id) => {
+    const node = world.findNode(id);
+    if (!node || node.status === "ready" || !world.runs(id)) return false;
+    return state
+      .onNode(node.id)
+      .some(({ job, clientStatus }) => job.id === jobId && clientStatus === "lost");
+  });
 }
 
 export function hostHangs(kind: Hang): Happening {

@@ -7,7 +7,7 @@ import { type ModelNode, terminal } from "../../local/nomad/state.ts";
 import type { NodeFault } from "../../local/nomad/task-faults.ts";
 import { ask } from "../helpers/runbooks.ts";
 import { GROUP } from "../helpers/scenario.ts";
-import { hasHungHost } from "./hangs.ts";
+import { wasOnHungHost } from "./hangs.ts";
 import type { Happening } from "./operations.ts";
 import { awaitsRescheduling, hasLocalData, holdsData } from "./policy.ts";
 import type { Broken, Invariant, World } from "./world.ts";
@@ -184,14 +184,22 @@ function downForLong(world: World, broken: Broken): void {
 
 /** While Drover keeps a hung host for its data, a pool at its maximum may have no capacity for that host's other services. */
 function awaitsHungHost(world: World, id: string): boolean {
-  return hasHungHost(world) && fitsNowhere(world, world.cluster.nomad.job(id));
+  const { group, cluster } = world;
+  if (group.desiredCapacity < group.maxSize || !wasOnHungHost(world, id)) return false;
+  return !hasCapacity(world, id, [...cluster.nomad.state.nodes.values()]);
+}
+
+/** A cordoned node counts as capacity, since the cordon can be lifted. */
+function hasCapacity({ cluster: { nomad } }: World, id: string, nodes: ModelNode[]): boolean {
+  return nodes.some((node) => node.status === "ready" && !misfit(nomad.state, nomad.job(id), node));
 }
 
 /** A roll that may not add an instance can replace the last old node with capacity for a job before a late crash shows. */
-function hasNoWayBack({ cluster: { nomad }, image }: World, id: string): boolean {
-  if (!image.failure?.afterSeconds) return false;
+function hasNoWayBack(world: World, id: string): boolean {
+  if (!world.image.failure?.afterSeconds) return false;
+  const { nomad } = world.cluster;
   const old = [...nomad.state.nodes.values()].filter((node) => !nomad.faultOf(node.id));
-  return old.every((node) => node.status !== "ready" || misfit(nomad.state, nomad.job(id), node));
+  return !hasCapacity(world, id, old);
 }
 
 /** A roll leaves a cause outside the nodes two minutes to show on the old ones. */
