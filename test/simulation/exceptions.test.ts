@@ -5,7 +5,7 @@ import { FROM_INIT } from "./convergence.ts";
 import { DATA_JOB, hostHangs } from "./hangs.ts";
 import { play } from "./simulate.ts";
 
-/** Longer than a service may be down. */
+/** How long a story goes on after its last event: longer than a service may be down. */
 const SECONDS = 700;
 
 async function breachesOf(invariant, setting, happening) {
@@ -23,10 +23,10 @@ describe("a hung host with local data in a pool at its maximum", () => {
     { id: "wiki", memoryMb: 25_000 },
   ];
 
-  const downAfter = (happening) =>
+  const downAfter = (happening, maxSize = 3) =>
     breachesOf(
       INVARIANT,
-      { ...FROM_INIT, jobs: JOBS, capacity: { minSize: 3, maxSize: 3 } },
+      { ...FROM_INIT, jobs: JOBS, capacity: { minSize: 3, maxSize } },
       (world) => {
         expect(world.hostsOf("wiki")).toEqual(world.hostsOf(DATA_JOB.id));
         happening(world);
@@ -49,6 +49,24 @@ describe("a hung host with local data in a pool at its maximum", () => {
     };
     expect(await downAfter(cordonFreeNode)).toContain("wiki is down");
   });
+
+  it("excuses no service if the pool could grow", async () => {
+    const neverGrows = (world) =>
+      world.between.add(async (carryOut, name) =>
+        name === "groups.setSize" ? undefined : carryOut(),
+      );
+    expect(await downAfter(neverGrows, 4)).toContain("wiki is down");
+  });
+
+  it("excuses no service once the host is terminated", async () => {
+    const endsWithoutReplacement = (world) => {
+      const { autoScaling, ec2 } = world.cluster.aws;
+      const [id] = world.hostsOf("wiki");
+      autoScaling.suspendProcesses(world.group.name, ["Launch"]);
+      world.later(60, () => ec2.terminate(id));
+    };
+    expect(await downAfter(endsWithoutReplacement)).toContain("wiki is down");
+  });
 });
 
 describe("a drain of a registered target's system jobs", () => {
@@ -62,45 +80,68 @@ describe("a drain of a registered target's system jobs", () => {
       loadBalancer: { delaySeconds: 300, healthCheckType: "EC2" },
     },
   };
-  const goesDown = (nomad, node) => nomad.stopAgent(node.id);
-
-  /** Shows the invariants a drain as if Drover had ordered it, 60 s after the change to the first node. */
-  const breachesAfter = (change) =>
-    breachesOf("no drain stops the ingress of a registered target", SETTING, (world) => {
-      const node = world.findNode(world.first);
-      const request = { ignoreSystemJobs: false, meta: {} };
-      change(world.cluster.nomad, node, world);
-      world.later(60, async () => {
-        for (const each of world.between)
-          await each(async () => undefined, "nomad.drain", [node.id, request]);
-      });
-    });
-
-  it("is excused while the node's ingress is lost", async () => {
-    expect(await breachesAfter(goesDown)).toEqual([]);
-  });
+  const goesDown = ({ cluster }, node) => cluster.nomad.stopAgent(node.id);
+  const returns = (world, node) => {
+    goesDown(world, node);
+    world.later(35, () => world.cluster.nomad.startAgent(node.id));
+  };
 
   it.each([
-    ["the ingress runs", () => undefined],
+    ["is excused while the node is down", goesDown, ["stop"], 0],
     [
-      "Nomad has replaced a lost ingress",
-      (nomad, node, world) => {
-        goesDown(nomad, node);
-        world.later(35, () => nomad.startAgent(node.id));
-        // The lost ingress holds the static port until its task has stopped.
-        world.later(55, () => nomad.evaluateNode(node));
+      "is excused if the node has returned with a cordon",
+      (world, node) => {
+        returns(world, node);
+        world.cluster.nomad.writes.setEligibility(node, false);
       },
+      ["stop"],
+      0,
+    ],
+    ["is a breach if the ingress runs", () => undefined, ["run"], 1],
+    [
+      "is a breach if Nomad has replaced a lost ingress",
+      (world, node) => {
+        returns(world, node);
+        // The lost ingress holds the static port until its task has stopped.
+        world.later(55, () => world.cluster.nomad.evaluateNode(node));
+      },
+      ["stop", "run"],
+      1,
     ],
     [
-      "an earlier drain has stopped the ingress",
-      (nomad, node) =>
-        nomad.writes.drain(
+      "is a breach if an earlier drain has stopped the ingress",
+      ({ cluster }, node) =>
+        cluster.nomad.writes.drain(
           node,
           { deadlineNanoseconds: -1, ignoreSystemJobs: false },
           { meta: null },
         ),
+      ["stop"],
+      1,
     ],
-  ])("is a breach if %s", async (_, change) => {
-    expect(await breachesAfter(change)).toEqual([expect.stringMatching(/is InService$/)]);
+  ])("%s", async (_, change, desiredStatuses, count) => {
+    let atDrain: unknown;
+    const breaches = await breachesOf(
+      "no drain stops the ingress of a registered target",
+      SETTING,
+      (world) => {
+        const node = world.findNode(world.first);
+        change(world, node);
+        // The invariants see the drain as if Drover had ordered it.
+        world.later(60, async () => {
+          atDrain = {
+            isTarget: Boolean(world.group.members.get(world.first).target),
+            desiredStatuses: [...world.cluster.nomad.state.onNode(node.id)].map(
+              (each) => each.desiredStatus,
+            ),
+          };
+          const request = { ignoreSystemJobs: false, meta: {} };
+          for (const each of world.between)
+            await each(async () => undefined, "nomad.drain", [node.id, request]);
+        });
+      },
+    );
+    expect(atDrain).toEqual({ isTarget: true, desiredStatuses });
+    expect(breaches).toHaveLength(count);
   });
 });
