@@ -59,6 +59,8 @@ export function lostZone() {
       const lost = (await members("servers"))
         .map(({ InstanceId }) => InstanceId)
         .filter((id) => id !== survivor);
+      // A server still votes while it shuts down, so Drover could remove both peers and keep the quorum.
+      await Promise.all(lost.map(cutPower));
       await new EC2().terminateInstances({ InstanceIds: lost });
       await untilPrinted(
         /(?=.*drover recover)(?=.*Consul has no leader)(?=.*Vault has no leader)(?=.*Nomad has no leader)/s,
