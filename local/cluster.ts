@@ -128,6 +128,11 @@ export class ModelCluster {
     await this.#machine(instanceId).kill(agent);
   }
 
+  /** A Consul agent gets SIGTERM. With Consul's default, `leave_on_terminate`, it leaves, and its node is deleted. */
+  async leaveConsul(instanceId: string): Promise<void> {
+    await this.#machine(instanceId).consul.leave();
+  }
+
   /** An agent dies, and no restart brings it back: the command ends with status 1. */
   async breakAgent(instanceId: string, agent: "nomad" | "consul"): Promise<void> {
     await this.killAgent(instanceId, agent);
@@ -153,8 +158,9 @@ export class ModelCluster {
     return nodeId ? this.nomad.runningOn(nodeId) : [];
   }
 
-  /** For agents that are named after their instance. */
-  #checksOfTasks(instanceId: string): ModelCheck[] {
+  /** A machine's Nomad client registers its tasks' checks with the agent on that machine, whatever its name. */
+  #checksOfTasks(agentName: string): ModelCheck[] {
+    const instanceId = this.machines.withConsulAgent(agentName)?.instance.id ?? agentName;
     const checked = this.running(instanceId).filter(({ job }) => job.check === "consul");
     return checked.flatMap((each) => {
       const check = (id: string, name: string, passes: boolean): ModelCheck => ({

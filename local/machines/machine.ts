@@ -14,7 +14,7 @@ import type {
   MachineNomad,
   MachineWorld,
 } from "./world.ts";
-import { ownName } from "./world.ts";
+import { hostNameOf, ownName } from "./world.ts";
 
 /** An instance, or a machine outside AWS. */
 export type Host = Pick<Ec2Instance, "id" | "zone" | "privateIpAddress">;
@@ -285,7 +285,8 @@ export class Machine {
       await this.consul.start(this.#consulAgent(this.#introduction));
   }
 
-  #consulAgent({ nodeName: name, consulToken: token }: IntroductionParameter): MachineAgent {
+  #consulAgent({ nodeName, consulToken: token }: IntroductionParameter): MachineAgent {
+    const name = consulNameOf(this.#image, this.instance, nodeName);
     const { id, zone, privateIpAddress: address } = this.instance;
     const meta = { instance_id: id, zone, group: this.#group };
     return { name, address, meta: this.#image.isNamedAfterHost ? {} : meta, token };
@@ -376,7 +377,10 @@ class NomadClient {
       instanceId: id,
       name,
       address,
-      attributes: { "platform.aws.placement.availability-zone": zone },
+      attributes: {
+        "platform.aws.placement.availability-zone": zone,
+        "unique.consul.name": consulNameOf(this.#machine.image, this.#machine.instance, name),
+      },
       ...offers,
       meta: { ...offers?.meta, instance_id: id },
       defaultIneligible,
@@ -398,6 +402,14 @@ class NomadClient {
     if (failure?.kind === "wrong-version") return { nodePool, version: failure.version ?? "1.8.4" };
     return { nodePool };
   }
+}
+
+function consulNameOf(
+  { consulName }: MachineImage,
+  { id, privateIpAddress }: Host,
+  nodeName: string,
+): string {
+  return consulName?.({ id, name: hostNameOf(privateIpAddress) }) ?? nodeName;
 }
 
 /** The Consul agent of a machine. What it was started with stays on the disk. */
@@ -422,6 +434,10 @@ class ConsulAgent {
     this.#startedWith = agent;
     if (this.#machine.failure?.kind === "no-consul") {
       this.#machine.write(`systemd: ${exited("consul")}`);
+      return;
+    }
+    if (this.#machine.failure?.kind === "consul-never-joins") {
+      this.runs = true;
       return;
     }
     const isAsBefore = !this.#isNew && this.name === agent.name && this.#token === agent.token;
@@ -449,9 +465,14 @@ class ConsulAgent {
     this.runs = false;
   }
 
+  async leave(): Promise<void> {
+    if (this.runs && this.name) await this.#consul.leave?.(this.name);
+    await this.stop();
+  }
+
   /** systemd starts it anew, as it was; one that was never set up has nothing to start with. */
   async restart(): Promise<void> {
-    await this.stop();
+    await (this.#machine.image.leavesOnTerminate ? this.leave() : this.stop());
     if (this.#startedWith) await this.start(this.#startedWith);
   }
 

@@ -70,6 +70,13 @@ export class Machines {
     return this.#machines.get(instanceId);
   }
 
+  /** The newest machine whose Consul agent has this name. */
+  withConsulAgent(name: string): Machine | undefined {
+    return (
+      this.find(name) ?? [...this.#machines.values()].findLast(({ consul }) => consul.name === name)
+    );
+  }
+
   /** A machine outside AWS runs the script of `drover node add`. @returns its id. */
   addOutside(role: string, address: string, image: MachineImage): string {
     const id = this.register(role, address, image);
@@ -202,6 +209,7 @@ export function modelMachineConsul(consul: ConsulModel): MachineConsul {
       consul.startAgent({ name, address, meta, ...(id && { id }), ...(token && { token }) });
     },
     stop: async (name) => consul.stopAgent(name),
+    leave: async (name) => consul.leaveAgent(name),
     resume: async (name) => consul.resumeAgent(name),
     setCheck: async (name, check) => consul.setCheck(name, check),
   };

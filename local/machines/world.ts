@@ -45,6 +45,8 @@ export interface MachineConsul {
   start(agent: MachineAgent, disk?: { readonly newId: boolean }): Promise<void>;
   /** The agent dies without a word. */
   stop(name: string): Promise<void>;
+  /** The agent leaves the cluster and stops. @default it dies without a word */
+  leave?(name: string): Promise<void>;
   /** The agent is back, or can be reached again, as it was. */
   resume(name: string): Promise<void>;
   /** A check of the node has run. */
@@ -99,6 +101,8 @@ export type Failure =
   | ({ readonly kind: "tasks-fail" } & NodeFault)
   /** The Consul agent does not start. */
   | { readonly kind: "no-consul" }
+  /** The Consul agent runs, but never reaches the other agents, as with a wrong gossip key. */
+  | { readonly kind: "consul-never-joins" }
   /** A check of the Consul node is critical, for ever or for a while. */
   | { readonly kind: "consul-critical"; readonly recoversAfterSeconds?: number }
   /** Somebody else unwraps the machine's secret id before it can. */
@@ -141,6 +145,12 @@ export interface MachineImage {
   readonly hasProbe?: boolean;
   /** Without an introduction, its agents have their default name: the host's. @default the instance id */
   readonly isNamedAfterHost?: boolean;
+  /** The `node_name` of its Consul agent. @default the name of its Nomad node */
+  readonly consulName?:
+    | ((host: { readonly id: string; readonly name: string }) => string)
+    | undefined;
+  /** Whether its Consul agent leaves when systemd stops it. Consul's default is true, and Drover's machines turn that off. @default false */
+  readonly leavesOnTerminate?: boolean | undefined;
   /** Whether it has a Consul agent. @default true */
   readonly consul?: boolean;
   /** What goes wrong, on all machines or on some: `number` counts them from 1. @default nothing */
@@ -297,5 +307,9 @@ function notNow(path: string, { status, body }: HttpResponse): TransportError {
 
 /** The name of agents that no introduction has named. */
 export function ownName({ isNamedAfterHost }: MachineImage, id: string, address: string): string {
-  return isNamedAfterHost ? `ip-${address.replaceAll(".", "-")}` : id;
+  return isNamedAfterHost ? hostNameOf(address) : id;
+}
+
+export function hostNameOf(address: string): string {
+  return `ip-${address.replaceAll(".", "-")}`;
 }

@@ -8,6 +8,8 @@ export type NewEvent = Omit<TaskEvent, "at">;
 
 export const STARTED: NewEvent = { type: "Started", message: "Task started by client" };
 
+export const SIGNALING: NewEvent = { type: "Signaling", message: "Task signaling" };
+
 export function terminated({ exitCode = 1, isOutOfMemory = false }: TaskExit = {}): NewEvent {
   const code = isOutOfMemory ? "137" : `${exitCode}`;
   return {

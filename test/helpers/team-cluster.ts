@@ -18,11 +18,15 @@ export const CLIENTS = "clients";
 /**
  * A team's own groups of three instances in one node pool, with all functions and the policies of `drover init`.
  * @param settings of the Auto Scaling groups. By default they may grow to six instances.
+ * @param consulAgents how the machines run Consul, which the file then names. By default there is no Consul.
  */
-export async function teamCluster(settings = {}, names = [CLIENTS]) {
+export async function teamCluster(settings = {}, names = [CLIENTS], consulAgents = undefined) {
   const file = readFileSync(new URL("../simulation/season/attached.yaml", import.meta.url), "utf8");
-  const groups = names.map((name) => ({ name, ...AS_FOUND.policies }));
-  const world = new AttachedCluster({ ...parse(file), consul: undefined, groups });
+  const written = parse(file);
+  const healing = consulAgents && { heal: written.groups[1].heal };
+  const groups = names.map((name) => ({ name, ...AS_FOUND.policies, ...healing }));
+  const consul = consulAgents && written.consul;
+  const world = new AttachedCluster({ ...written, consul, groups }, consulAgents);
   const { aws, nomad, clock, table } = world;
   const receivers = { sns: inProcessSns(aws), slack: new SlackModel(clock) };
   const stop = startServerFunctions(aws, world.config, {

@@ -3,6 +3,7 @@ import { type Config, parseWritten } from "../../../core/contracts/config/index.
 import { createNotificationTopic } from "../../../local/aws/sns.ts";
 import { MemoryTable } from "../../../local/aws/table.ts";
 import { ModelCluster } from "../../../local/cluster.ts";
+import type { MachineImage } from "../../../local/machines/world.ts";
 import { LOCAL_BUS } from "../../../local/stack/stack.ts";
 import { AS_FOUND, giveConsulAgentsTokens } from "../../helpers/attached.ts";
 import { TERMINATE_HOOK } from "../../helpers/launches.ts";
@@ -22,9 +23,12 @@ export class AttachedCluster extends inSeason(ModelCluster) {
   readonly pools;
   /** The groups that Terraform has replaced. */
   readonly replaced = new Set<string>();
+  /** What the groups boot from, beside their own node pool and size. */
+  readonly image: MachineImage;
   #version = 0;
 
-  constructor(written: object) {
+  /** @param image differs from the usual machines in these settings. */
+  constructor(written: object, image: MachineImage = {}) {
     super(seasonClock(), { ...AS_FOUND.aws, binPacking: true, hasProbes: false });
     const { account, region } = this.aws;
     this.config = parseWritten({ ...written, account, region }, "the file");
@@ -32,6 +36,14 @@ export class AttachedCluster extends inSeason(ModelCluster) {
       ...{ name: entry.prefix ?? entry.name, nodePool: entry.join.nodePool, entry },
       ...{ minSize: SIZE, maxSize: SIZE, volumes: [] },
     }));
+    const consul = Boolean(this.config.consul);
+    this.image = {
+      ...AS_FOUND.image,
+      isNamedAfterHost: true,
+      consul,
+      leavesOnTerminate: true,
+      ...image,
+    };
     putCredentials(this, this.config);
     createNotificationTopic(this.aws, this.config);
     giveConsulAgentsTokens({ cluster: this });
@@ -77,7 +89,7 @@ export class AttachedCluster extends inSeason(ModelCluster) {
     const { entry, nodePool } = pool;
     const name = entry.prefix ? `${entry.prefix}1.${++this.#version}` : entry.name;
     this.machines.setImage(name, {
-      ...{ ...AS_FOUND.image, isNamedAfterHost: true, consul: Boolean(this.config.consul) },
+      ...this.image,
       nodePool,
       resources: { cpu: 5_000, memoryMb: memoryOf(pool), diskMb: 42_000 },
     });
