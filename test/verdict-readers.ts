@@ -15,7 +15,7 @@ const RULES = [
     advice: "reads Nomad's verdict from a response: use verdictOf",
   },
   {
-    pattern: /\.passesChecks\(/,
+    pattern: /\.checkResult\(/,
     owner: "core/cluster/checks.ts",
     advice: "reads a replica's checks: use openChecks",
   },

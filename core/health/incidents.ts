@@ -2,13 +2,15 @@ import type { TaskOutcome } from "../cluster/ports/tasks.ts";
 import { startedUnhealthy } from "../cluster/replicas.ts";
 import { secondsBetween } from "../contracts/util/time.ts";
 import { describeFailure, familyOf, isRun, STABLE_SECONDS, works } from "./outcomes.ts";
-import { PENDING_SECONDS } from "./symptoms.ts";
+import { describeFailingChecks, PENDING_SECONDS } from "./symptoms.ts";
 
 // An allocation's history, as incidents and the uptimes between them.
 
 /** An allocation, and since when it has failed its health checks. */
 export interface Observed extends TaskOutcome {
   readonly failsChecksSince?: Date | undefined;
+  /** The checks count as failing because Consul does not list the node. */
+  readonly isUnlisted?: true | undefined;
 }
 
 /** A time in which an allocation's tasks ran without an incident. */
@@ -54,7 +56,7 @@ export function incidentsOf(of: Observed, now: Date): Incident[] {
     const detail = pending.message && ` (${pending.message})`;
     if (isHung) add(createdAt, now, `${job} stays pending${detail}`);
   } else if (failsChecksSince && isLive) {
-    add(failsChecksSince, now, `${job} fails its health checks`);
+    add(failsChecksSince, now, `${job} ${describeFailingChecks(of)}`);
   }
   return found;
 }

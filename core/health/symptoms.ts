@@ -19,6 +19,8 @@ export interface Symptom {
   readonly kind: "failed-start" | "pending" | "failing-checks";
   /** A clause, with Nomad's message. */
   readonly why: string;
+  /** The checks count as failing because Consul does not list the node. */
+  readonly isUnlisted?: true | undefined;
 }
 
 /**
@@ -34,9 +36,7 @@ export function symptomsOf(
   canProbe = false,
 ): Symptom[] {
   const countsExits = canProbe && !hasRecentSuccess(outcomes, now);
-  const failing = new Set(
-    checks.flatMap(({ id, checks }) => (checks.kind === "failing" ? id : [])),
-  );
+  const states = new Map(checks.map(({ id, checks }) => [id, checks]));
   return outcomes.flatMap((each): Symptom | [] => {
     const { id, pending, failure, createdAt, changedAt } = each;
     const job = familyOf(each);
@@ -51,8 +51,11 @@ export function symptomsOf(
     // node.
     if (each.isStopPending && secondsBetween(changedAt, now) >= PENDING_SECONDS)
       return { ...of, kind: "pending", why: `${job} stays pending, and can't be stopped` };
-    if (failing.has(id) && (!awaitsVerdict(each) || age >= HEALTHY_DEADLINE_SECONDS))
-      return { ...of, kind: "failing-checks", why: `${job} fails its health checks` };
+    const state = states.get(id);
+    if (state?.kind === "failing" && (!awaitsVerdict(each) || age >= HEALTHY_DEADLINE_SECONDS)) {
+      const why = `${job} ${describeFailingChecks(state)}`;
+      return { ...of, kind: "failing-checks", why, isUnlisted: state.isUnlisted };
+    }
     if (isBatchExit(each) && !countsExits) return [];
     // Nomad's verdict "unhealthy" does not count by itself: it is never revised, and lost allocations get it too.
     const isStartFailure = ["setup", "driver", "crash"].includes(failure?.kind ?? "");
@@ -61,6 +64,11 @@ export function symptomsOf(
       ? { ...of, kind: "failed-start", why: describeFailure(each) }
       : [];
   });
+}
+
+/** What was seen of a replica whose checks count as failing, as a clause without its subject. */
+export function describeFailingChecks({ isUnlisted }: Pick<Symptom, "isUnlisted">): string {
+  return isUnlisted ? "is on a node that Consul does not list" : "fails its health checks";
 }
 
 /** A build that exits with an error has usually got bad input. */

@@ -126,7 +126,7 @@ interface HealthStatus {
     | { readonly jobs: readonly string[]; readonly evidence: string; readonly isCordoned: boolean }
     | undefined;
   /** The replicas that failed their checks when healing last read them, by their short ids. */
-  readonly failingChecks: readonly { readonly id: string; readonly since: Date }[];
+  readonly failingChecks: NonNullable<NonNullable<Progress["heal"]>["failingChecks"]>;
   /** The latest probe, if it has passed or could not run: when it began, and for which jobs. */
   readonly lastProbe: { readonly at: Date; readonly jobs: readonly string[] } | undefined;
   /** Healing waits for the result of a probe. */

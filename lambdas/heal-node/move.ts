@@ -12,6 +12,7 @@ import type { Again } from "../../core/engine/engine.ts";
 import { again, next, waitFor } from "../../core/engine/engine.ts";
 import { PortError } from "../../core/engine/ports/index.ts";
 import { outage } from "../../core/health/outage.ts";
+import { describeFailingChecks } from "../../core/health/symptoms.ts";
 import { claimOf, cordonNode, reopenClaim } from "../../core/nodes/cordons.ts";
 import { shortId } from "../../core/nodes/harm.ts";
 import type { StepResult } from "../../core/nodes/pass.ts";
@@ -150,7 +151,7 @@ async function examine(
     addSeconds(replica.createdAt, group.healthyDeadlineSeconds),
   );
   if (now < dueAt) {
-    const why = `${name} fails its health checks, and will be moved at ${formatTime(dueAt)} unless it recovers`;
+    const why = `${name} ${signOf(pass, allocation)}, and will be moved at ${formatTime(dueAt)} unless it recovers`;
     return again(Math.min(policies.heal.pollSeconds, secondsBetween(now, dueAt)), why);
   }
   const [unplaced] = (await readPlacement(pass, node, [{ name, group }])).unplaced;
@@ -159,7 +160,7 @@ async function examine(
     ({ capacity, join }) => capacity && join.nodePool === node.nodePool,
   );
   if (!mayGrow || secondsBetween(dueAt, now) >= CAPACITY_SECONDS) return undefined;
-  const why = `${name} fails its health checks, and no other node has capacity for it`;
+  const why = `${name} ${signOf(pass, allocation)}, and no other node has capacity for it`;
   return waitFor(CODES.blockedByJob, policies.heal.pollSeconds, why, unplaced.why);
 }
 
@@ -235,9 +236,16 @@ function awaitReplacement(pass: HealPass, node: NomadNode): Again | undefined {
   return undefined;
 }
 
+function signOf({ healing }: HealPass, allocation: Allocation): string {
+  return describeFailingChecks(
+    healing.failingChecks?.find(({ id }) => id === shortId(allocation)) ?? {},
+  );
+}
+
 function stop(pass: HealPass, allocation: Allocation): Promise<unknown> {
-  const text = `stopped ${allocation.name} (${shortId(allocation)}), which fails its health checks, so that Nomad replaces it`;
-  const repair = pass.asRepair(`moved ${allocation.name}, which fails its health checks`);
+  const sign = signOf(pass, allocation);
+  const text = `stopped ${allocation.name} (${shortId(allocation)}), which ${sign}, so that Nomad replaces it`;
+  const repair = pass.asRepair(`moved ${allocation.name}, which ${sign}`);
   return pass.act(text, () => pass.ports.nomad.stopAllocation(allocation, allocation.id), {
     ...repair,
     action: "move",

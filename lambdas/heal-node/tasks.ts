@@ -84,7 +84,7 @@ async function readSymptoms(
   const unread = checks.filter((each) => each.checks.kind === "unknown");
   noteFailingChecks(
     pass,
-    failing.map(({ allocationId: id }) => shortId({ id })),
+    failing.map(({ allocationId: id, isUnlisted }) => ({ id: shortId({ id }), isUnlisted })),
     unread.map(shortId),
   );
   return symptoms;

@@ -1,5 +1,6 @@
 import { arrivalOf } from "../../core/cluster/arrival.ts";
-import { isDownOrDisconnected, withoutDomain } from "../../core/cluster/identity.ts";
+import { findAgentName } from "../../core/cluster/consul-agents.ts";
+import { isDownOrDisconnected } from "../../core/cluster/identity.ts";
 import type { InstanceId } from "../../core/contracts/ids.ts";
 import { earlier } from "../../core/contracts/util/time.ts";
 import { ifUnreadable } from "../../core/engine/stored.ts";
@@ -62,9 +63,11 @@ async function readReplacements(pass: HealPass, from: Date): Promise<Replacement
 
 /** An agent that has never reached Consul is not listed as failed, so the pool's count takes its node for healthy. */
 async function sharesConsulFault(
-  { verdict, ports: { consul } }: HealPass,
-  { node }: CountedMember,
+  { verdict, ports: { consul, compute } }: HealPass,
+  { node, instanceId }: CountedMember,
 ): Promise<boolean> {
   if (verdict.name !== "consul-failed" || !consul || !node) return false;
-  return !((await consul.node(node.name)) ?? (await consul.node(withoutDomain(node.name))));
+  const readHostName = async (): Promise<string | null | undefined> =>
+    (await compute.recentInstance(instanceId))?.privateDnsName;
+  return !(await findAgentName(consul, instanceId, readHostName));
 }

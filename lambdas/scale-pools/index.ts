@@ -111,6 +111,7 @@ export async function composeScaler(
       const session = await openVault(wiring);
       return {
         ...(await connectServers(wiring)),
+        clock: wiring.clock,
         pingVault: session && (() => pingVault(session)),
       };
     }),

@@ -1,3 +1,4 @@
+import { instanceOfAgent } from "../../core/cluster/consul-agents.ts";
 import {
   type HostIndex,
   identityOf,
@@ -6,11 +7,16 @@ import {
   isDownOrDisconnected,
   nodesByInstance,
 } from "../../core/cluster/identity.ts";
-import type { CriticalChecks, NodeHost, NodePlace } from "../../core/cluster/ports/cluster.ts";
+import type {
+  ConsulEntry,
+  CriticalChecks,
+  NodeHost,
+  NodePlace,
+} from "../../core/cluster/ports/cluster.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
 import { GroupName, InstanceId, type NomadNodeId } from "../../core/contracts/ids.ts";
 import { addSeconds } from "../../core/contracts/util/time.ts";
-import type { SurveyedEntry, SurveyedNode, SweepNomadClient, SweepPorts } from "./ports.ts";
+import type { SurveyedNode, SweepNomadClient, SweepPorts } from "./ports.ts";
 import { completedDroverDrainId, type PlacedEntry, type PlacedNode } from "./survey.ts";
 import { type DetailsCache, rotatingSlice, type TryCall } from "./sweeper.ts";
 
@@ -132,7 +138,7 @@ function matchesOurRegionAndPool(
  * @param names the nodes whose agent has failed, and the other critical checks by node.
  */
 export function placeEntries(
-  entries: readonly SurveyedEntry[],
+  entries: readonly ConsulEntry[],
   names: {
     readonly failed: ReadonlySet<string>;
     readonly critical?: CriticalChecks | undefined;
@@ -141,8 +147,7 @@ export function placeEntries(
 ): PlacedEntry[] {
   return entries.flatMap(({ name, hasAgent, meta }) => {
     if (meta["external-node"] === "true") return [];
-    const claimed = InstanceId.safeParse(meta.instance_id).data;
-    const instanceId = InstanceId.safeParse(instanceOf({ name, instanceId: claimed }, byHost)).data;
+    const instanceId = InstanceId.safeParse(instanceOfAgent({ name, meta }, byHost)).data;
     if (!instanceId) return [];
     const group = GroupName.safeParse(meta.group).data;
     const critical = names.critical?.get(name) ?? [];

@@ -1,4 +1,5 @@
 import { BOOT_SECONDS } from "../../core/cluster/arrival.ts";
+import { instanceOfAgent } from "../../core/cluster/consul-agents.ts";
 import {
   hostNamesOf,
   indexHosts,
@@ -175,9 +176,7 @@ function needingHosts(
   { nodes, entries }: Pick<Awaited<ReturnType<typeof readSources>>, "nodes" | "entries">,
 ): InstanceId[] {
   const inNomad = nodes?.filter(isReady).map(({ name }) => instanceOf({ name }));
-  const inConsul = entries?.map(({ name, meta }) =>
-    instanceOf({ name, instanceId: meta.instance_id }),
-  );
+  const inConsul = entries?.map((entry) => instanceOfAgent(entry));
   const named = [inNomad, inConsul].flatMap((ids) => (ids ? [new Set(ids)] : []));
   return members.flatMap(({ instanceId: id }) => (named.every((ids) => ids.has(id)) ? [] : id));
 }

@@ -16,8 +16,8 @@ async function cluster(nodes: number, check: true | "consul" = true) {
   await world.clock.advance(60);
   const { ports: own } = await world.ports.sweeper({ metrics: undefined, logger: undefined });
   const asked: string[] = [];
-  const passesChecks = (job, id) => asked.push(id) && own.nomad.passesChecks(job, id);
-  const ports = { ...own, nomad: { ...own.nomad, passesChecks } };
+  const checkResult = (job, id) => asked.push(id) && own.nomad.checkResult(job, id);
+  const ports = { ...own, nomad: { ...own.nomad, checkResult } };
   const { byNode } = await ports.nomad.serviceAllocations();
   const replicas = [...byNode].flatMap(([id, all]) => checkedOn(id, all));
   return { clock: world.clock, nomad, ports, replicas, asked, nodeIds: [...byNode.keys()] };
@@ -95,11 +95,11 @@ it("a slow Nomad leaves checks unknown, and does not hold the caller up", async 
   const { clock, ports, replicas } = await cluster(30);
   let seconds = 0;
   const slow = { now: () => new Date(clock.now().getTime() + seconds * 1_000) };
-  const passesChecks = (job, id) => {
+  const checkResult = (job, id) => {
     seconds += 0.5;
-    return ports.nomad.passesChecks(job, id);
+    return ports.nomad.checkResult(job, id);
   };
-  const read = await readCurrentChecks({ nomad: { passesChecks }, clock: slow }, replicas);
+  const read = await readCurrentChecks({ nomad: { checkResult }, clock: slow }, replicas);
   expect(that("passing", read).length).toBeGreaterThan(0);
   expect(that("unknown", read).length).toBeGreaterThanOrEqual(48);
 });

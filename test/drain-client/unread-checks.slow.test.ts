@@ -7,12 +7,12 @@ import { Services } from "../helpers/services.ts";
 async function pair(isUnread) {
   const counted = [];
   const ports = (all) => {
-    const passesChecks = async (job, id) => {
+    const checkResult = async (job, id) => {
       if (isUnread(id, world)) throw new PortError("nomad", "unavailable", "no path to the client");
-      return all.nomad.passesChecks(job, id);
+      return all.nomad.checkResult(job, id);
     };
     const metrics = { ...all.metrics, count: (name) => counted.push(name) };
-    return { ...all, metrics, nomad: { ...all.nomad, passesChecks } };
+    return { ...all, metrics, nomad: { ...all.nomad, checkResult } };
   };
   const world = await Services.atWork(
     { ports, drain: { timeoutSeconds: 120 } },

@@ -19,7 +19,7 @@ const NOT_FOUND: Readonly<Record<string, unknown>> = {
   "nomad.job": undefined,
   "nomad.copies": [],
   "nomad.replicas": [],
-  "nomad.passesChecks": undefined,
+  "nomad.checkResult": undefined,
   "nomad.hosts": [],
   "nomad.scale": undefined,
   "autoScaling.instance": undefined,

@@ -3,6 +3,7 @@ import * as z from "zod";
 import type { CriticalChecks } from "../../cluster/ports/cluster.ts";
 import {
   type ConsulCheck,
+  type ConsulEntry,
   type ConsulNode,
   type ConsulService,
   type ExternalRegistration,
@@ -320,6 +321,15 @@ export async function listCatalogNodes(
   const found = await http.read({ ...call, query }, Entries);
   await assertNoneHidden(http, call, found?.answer);
   return found?.value ?? [];
+}
+
+/** All nodes of the catalog. @throws as `listCatalogNodes`. */
+export async function listEntries(http: ApiHttp): Promise<ConsulEntry[]> {
+  return (await listCatalogNodes(http)).map(({ name, id, meta }) => ({
+    name,
+    meta,
+    hasAgent: id !== null && meta[EXTERNAL_NODE] !== "true",
+  }));
 }
 
 /** The names of the nodes whose agent has failed according to Serf. @throws as `listCritical`. */

@@ -14,6 +14,7 @@ import {
   EXTERNAL_NODE,
   listCatalogNodes,
   listCritical,
+  listEntries,
   listFailedAgents,
   nodeOf,
   registerExternal,
@@ -45,6 +46,7 @@ export function createConsul(options: ConsulOptions): Consul & { close(): void }
     },
     failed: cachedFor(RECENT_SECONDS, now, () => listFailedAgents(http)),
     critical: cachedFor(RECENT_SECONDS, now, () => listCritical(http)),
+    entries: cachedFor(RECENT_SECONDS, now, () => listEntries(http)),
     serviceChecks: cachedFor(RECENT_SECONDS, now, () => listServiceChecks(http)),
     async node(name) {
       const entry = await catalog.entry(name);

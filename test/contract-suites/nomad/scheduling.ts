@@ -244,7 +244,7 @@ export function schedulingContract(cluster: () => Cluster): void {
         (await job.copies()).every((each) => each.deploymentHealth === false),
       );
       const [copy] = await job.copies();
-      expect(await nomad().passesChecks(job.ref, copy?.id ?? "")).toBe(false);
+      expect(await nomad().checkResult(job.ref, copy?.id ?? "")).toBe("failing");
       await nomad().drain(cluster().nodes[0].id, NO_DEADLINE);
       await until(async () => (await job.stopped()).length === 2);
       expect((await job.copies()).filter((each) => each.deploymentHealth)).toEqual([]);
