@@ -2,10 +2,13 @@
 import { describe, expect, it } from "vitest";
 import { SHIPPED, WholeCluster } from "../helpers/whole-cluster.ts";
 
+const QUEUE = { id: "queue", count: 2, hasLeaderCheck: true };
+const deployed = () => WholeCluster.deployed(SHIPPED.init().replace("minSize: 1", "minSize: 3"));
+
 async function withStandby(check: true | "consul") {
-  const world = await WholeCluster.deployed(SHIPPED.init().replace("minSize: 1", "minSize: 3"));
+  const world = await deployed();
   const { nomad, clock } = world;
-  nomad.registerJob({ id: "queue", count: 2, check, hasLeaderCheck: true, distinctHosts: true });
+  nomad.registerJob({ ...QUEUE, check, distinctHosts: true });
   await clock.advance(120);
   const [leader, standby] = nomad.serving("queue");
   const mails = () => world.mails.map(({ text }) => text).filter((text) => text.includes("queue"));
@@ -30,5 +33,24 @@ describe.each([
     world.ask("Replace Nodes", { nodes: [leader.nodeName] });
     await world.clock.advance(300);
     expect(world.nomad.serving("queue")).toEqual([leader]);
+  });
+
+  it("a service without a ready replica is reported as down", async () => {
+    const { world, mails } = await withStandby(check);
+    world.nomad.leads = () => false;
+    await world.clock.advance(25 * 60);
+    expect(world.alarmStates("service-down")).toEqual(["ALARM"]);
+    expect(mails()).toEqual([expect.stringContaining("(its readiness checks fail)")]);
+  });
+
+  it("a canary that has become the leader is no outage", async () => {
+    const world = await deployed();
+    const queue = { ...QUEUE, check, canaries: 1 };
+    world.nomad.registerJob(queue);
+    await world.clock.advance(120);
+    world.nomad.registerJob({ ...queue, image: "2" });
+    world.nomad.leads = ({ canary }) => canary;
+    await world.clock.advance(25 * 60);
+    expect(world.alarmStates("service-down")).toEqual([]);
   });
 });
