@@ -38,6 +38,8 @@ export interface ConsulCluster {
   agentAddress(name: string): Promise<string>;
   /** As when its machine dies. */
   killAgent(name: string): Promise<void>;
+  /** As at SIGTERM, with Consul's default. */
+  leaveAgent(name: string): Promise<void>;
   /** Started again, or reachable again, as it was. */
   resumeAgent(name: string): Promise<void>;
   readonly until: Until;
@@ -64,6 +66,12 @@ export const consulOperator = operatorOf("X-Consul-Token");
 export async function serfHealth(cluster: ConsulCluster, name: string) {
   const checks = await consulOf(cluster).checks(name);
   return checks.find(({ id }) => id === "serfHealth")?.status;
+}
+
+/** A catalog entry's metadata, without what a current leader adds. That of 1.8.7 adds nothing. */
+export function withoutLeadersMeta(meta: Readonly<Record<string, string>> | undefined) {
+  const { "consul-version": _version, ...others } = meta ?? {};
+  return others;
 }
 
 const TOKENS: Record<ConsulTokenKind, TokenInput> = {
@@ -115,6 +123,7 @@ export async function startModelConsul(): Promise<ConsulCluster> {
       return served.address;
     },
     killAgent: async (name) => model.stopAgent(name),
+    leaveAgent: async (name) => model.leaveAgent(name),
     resumeAgent: async (name) => model.resumeAgent(name),
     until: untilBy(clock),
     async stop() {

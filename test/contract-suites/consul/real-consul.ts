@@ -43,6 +43,10 @@ export async function startOwnConsul(bin: string): Promise<ConsulCluster> {
   const taskLogin = once(() => createTaskLogin(consul));
   return {
     ...consul,
+    async leaveAgent(name) {
+      const agent = { ...consul, address: await consul.agentAddress(name) };
+      await consulOperator(agent, "PUT", "/v1/agent/leave");
+    },
     logInTask: async (Meta) =>
       consulOperator(consul, "POST", "/v1/acl/login", { ...(await taskLogin()), Meta }),
     createToken: async (kind) =>

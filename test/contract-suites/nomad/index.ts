@@ -15,6 +15,7 @@ import { nomadAclTokenContract, nomadKeysContract, nomadVariableContract } from 
 import { schedulingContract } from "./scheduling.ts";
 import { settingsContract } from "./settings.ts";
 import { systemJobsContract } from "./system-jobs.ts";
+import { taskStatesContract } from "./task-states.ts";
 import { volumesContract } from "./volumes.ts";
 
 /** Each part has a cluster of its own. Losses come last: the clients do not come back. */
@@ -32,7 +33,7 @@ const PARTS = {
   ],
   jobs: [settingsContract, groupsContract, schedulingContract, detailsContract],
   volumes: [failuresContract, volumesContract],
-  tasks: [probesContract, causesContract],
+  tasks: [probesContract, causesContract, taskStatesContract],
   drains: [systemJobsContract, drainContract],
   losses: [rollingContract, lossContract],
   "failed deployments": [repairsContract, deploymentsContract],

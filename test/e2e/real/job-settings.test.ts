@@ -19,6 +19,7 @@ beforeAll(async () => {
   consul = await startRealConsul({ bin: program("consul") });
   const inputs = {
     signal: { nodes: 1, capacity: { shrinkAfterSeconds: 10 } },
+    delay: { nodes: 2 },
     port: { nodes: 2, ...IMPATIENT },
     nomad: { nodes: 3, ...IMPATIENT },
     consul: { nodes: 3, ...IMPATIENT },
@@ -57,6 +58,26 @@ it.concurrent("a replica with a port in its task's resources is not stopped if i
     expect(run.journal).toContain("port 19997 is taken");
     expect((await job.allocations()).map((each) => each.DesiredStatus)).toEqual(["run", "run"]);
   }));
+
+it.concurrent("a scale-in waits for a task that stops in 300 s after its own shutdown_delay", () =>
+  pools.use(
+    "delay",
+    async () => {
+      const slow = { stopTakesSeconds: 300, killTimeoutSeconds: 400, task: { ShutdownDelay: 5e9 } };
+      const { Job } = jobBody({ id: "worker", ...slow });
+      const job = await Workload.submitParsed(pools.nomad, "delay", Job);
+      await job.settled();
+      const [{ ID, NodeName }] = await job.running();
+
+      expect(await pools.scaleIn(NodeName)).toBeGreaterThan(305);
+
+      const { TaskStates } = (await job.allocations()).find((each) => each.ID === ID);
+      const exit = TaskStates.t.Events.find(({ Type }) => Type === "Terminated");
+      expect(exit.Details.exit_code).toBe("0");
+      expect(await pools.history(NodeName)).toContain("has stopped: complete");
+    },
+    () => ({ max_kill_timeout: "10m" }),
+  ));
 
 /** The names of the allocation's failing checks, as their provider reports them. */
 const FAILING_CHECKS = {

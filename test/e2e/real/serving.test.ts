@@ -2,6 +2,7 @@
 // a client gets. The test holds `drover services` and the drains to that.
 import { setTimeout as pause } from "node:timers/promises";
 import { afterAll, beforeAll, expect, it, vi } from "vitest";
+import { createConsul } from "../../../core/clients/consul/index.ts";
 import { startCliWorld } from "../../helpers/cli.ts";
 import { IS_GATE } from "../../helpers/gate.ts";
 import { until } from "../../helpers/wait.ts";
@@ -161,6 +162,12 @@ it("without Consul, the list calls no job down whose main task has only started 
   const late = table.filter(({ situation }) => /^(?!check).*-late(-moved)?$/.test(situation));
   expect(late.length).toBeGreaterThan(0);
   expect(idsOf((row) => late.includes(row) && !row.isListedHealthyWithoutConsul)).toEqual([]);
+});
+
+it("a Consul without ACLs refuses a node's token, and the error names the setting for that", async () => {
+  const consul = createConsul({ address: cluster.consulAddress, token: async () => undefined });
+  const issuing = consul.issueNodeToken("i-0123456789abcdef0", "main").finally(consul.close);
+  await expect(issuing).rejects.toThrow("set introduction.consul: false");
 });
 
 it("an outage names what was seen, and blames no check that the job lacks", () => {
