@@ -64,7 +64,7 @@ it.concurrent("a scale-in waits for a task that stops in 300 s after its own shu
     "delay",
     async () => {
       const slow = { stopTakesSeconds: 300, killTimeoutSeconds: 400, task: { ShutdownDelay: 5e9 } };
-      const { Job } = jobBody({ id: "worker", ...slow });
+      const { Job } = jobBody({ id: "worker", update: { ProgressDeadline: 600e9 }, ...slow });
       const job = await Workload.submitParsed(pools.nomad, "delay", Job);
       await job.settled();
       const [{ ID, NodeName }] = await job.running();
