@@ -37,3 +37,11 @@ it("a node that an operator has drained since stays cordoned, although the drain
   await recover(10);
   expect(node.eligible).toBe(false);
 });
+
+it("a cordon that an operator has set anew stays", async () => {
+  const { nomad, node, recover } = await cordoned();
+  nomad.state.updateNode(node, { eligible: true }, "Node marked as eligible for scheduling");
+  nomad.state.updateNode(node, { eligible: false }, "Node marked as ineligible for scheduling");
+  await recover(0);
+  expect(node.eligible).toBe(false);
+});
