@@ -1,6 +1,7 @@
 import type { ApiCall } from "../../core/clients/http/api.ts";
 import type { JobRef } from "../../core/cluster/ports/workloads.ts";
 import type { Product } from "../../core/contracts/stored/snapshots.ts";
+import { quoted } from "../../core/contracts/util/text.ts";
 import { ok, type Result, wrong } from "../doctor/finding.ts";
 import type { Drill } from "./drill.ts";
 
@@ -25,7 +26,7 @@ function markersOf({ namespace, jobId }: JobRef): Marker[] {
       path: `/v1/var/${NAME}`,
       query: { namespace },
       body: { Items: { value: jobId } },
-      byHand: `nomad var purge -namespace ${namespace} ${NAME}`,
+      byHand: `nomad var purge -namespace ${quoted(namespace)} ${NAME}`,
     },
     {
       product: "consul",

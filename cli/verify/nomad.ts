@@ -6,7 +6,7 @@ import type { ApiHttp } from "../../core/clients/http/api.ts";
 import { verdictOf } from "../../core/clients/nomad/allocations.ts";
 import type { JobRef } from "../../core/cluster/ports/workloads.ts";
 import { startedHealthy } from "../../core/cluster/replicas.ts";
-import { oneLine } from "../../core/contracts/util/text.ts";
+import { oneLine, quoted } from "../../core/contracts/util/text.ts";
 import { UserError } from "../../views/errors.ts";
 import { openClient } from "../../views/sources/aws.ts";
 import { findLiveNodes, readInstancesOf } from "../instances.ts";
@@ -50,7 +50,7 @@ export function submit(run: Verification, job: Job): Promise<void> {
     `job ${job.ID}`,
     () => run.nomad.send({ method: "POST", path, body: { Job: job }, repeatable: true }),
     {
-      byHand: `nomad job stop -purge -namespace ${run.options.namespace} ${job.ID}`,
+      byHand: `nomad job stop -purge -namespace ${quoted(run.options.namespace)} ${quoted(job.ID)}`,
       remove: () => purge(run.nomad, { namespace: run.options.namespace, jobId: job.ID }),
     },
   );
