@@ -7,7 +7,7 @@ import { addDependency, LOSES_DEPENDENCY, onPlaced } from "./untidy.ts";
 import { SHIPPED, WholeCluster } from "./whole-cluster.ts";
 
 const OWNER = "210987654321";
-const PATCHED = {
+export const PATCHED = {
   image: { parameter: "/images/ours", owners: [OWNER] },
   patching: { maxAgeDays: 21 },
 };
@@ -43,10 +43,7 @@ export async function patch(size: number, story: Story) {
   const { clock, aws, runs, nomad } = world;
   const { pools } = world.config.cluster;
   const old = world.serving();
-  for (const { name } of pools) deployVersions(world.pool(name), FIRST_VERSIONS);
-  aws.ec2.images.set(OLD, { owner: OWNER, createdAt: addSeconds(clock.now(), -30 * DAY) });
-  aws.ec2.images.set(NEW, { owner: OWNER, createdAt: clock.now() });
-  aws.parameters.put({ name: PATCHED.image.parameter, value: NEW, type: "String" });
+  publishImage(world);
   const notDone = () => runs.find(({ outcome }) => outcome !== "done");
   for (let minute = 0; minute < 480 && runs.length < pools.length && !notDone(); minute++)
     await clock.advance(60);
@@ -64,16 +61,32 @@ export async function patch(size: number, story: Story) {
   };
 }
 
+/** Publishes the new image, which makes patching roll the pools. */
+export function publishImage(world: WholeCluster): void {
+  const { clock, aws } = world;
+  for (const { name } of world.config.cluster.pools)
+    deployVersions(world.pool(name), FIRST_VERSIONS);
+  aws.ec2.images.set(OLD, { owner: OWNER, createdAt: addSeconds(clock.now(), -30 * DAY) });
+  aws.ec2.images.set(NEW, { owner: OWNER, createdAt: clock.now() });
+  aws.parameters.put({ name: PATCHED.image.parameter, value: NEW, type: "String" });
+}
+
+/** The owner gives a pool the new image, and asks for a roll. */
+export function askForRoll(world: WholeCluster, request: object, name = "default"): void {
+  const pool = world.pool(name);
+  deployVersions(pool, FIRST_VERSIONS);
+  pool.launchTemplate.pinned = pool.launchTemplate.addVersion(NEW);
+  world.ask("Roll Group", { group: pool.name, ...request });
+}
+
 /** The owner rolls a pool without patching to the new image. Waits until five minutes after the run. */
 export async function rollByOwner(size: number, story: Story, request: object) {
   const { world } = await withApplication(size, {
     ...story,
     pool: { ...story.pool, patching: undefined },
   });
-  const [old, pool] = [world.serving(), world.pool()];
-  deployVersions(pool, FIRST_VERSIONS);
-  pool.launchTemplate.pinned = pool.launchTemplate.addVersion(NEW);
-  world.ask("Roll Group", { group: pool.name, ...request });
+  const old = world.serving();
+  askForRoll(world, request);
   await world.clock.until(() => world.runs.length > 0, 3_600);
   await world.clock.advance(300);
   return { world, old };
