@@ -7,6 +7,7 @@ import type { Config } from "../core/contracts/config/index.ts";
 import { isInService } from "../core/contracts/lifecycle.ts";
 import type { RunItem } from "../core/contracts/stored/run-item.ts";
 import { counted, listed } from "../core/contracts/util/text.ts";
+import { withDataAdviceOnce } from "../core/disruption/moves.ts";
 import { openClient } from "./sources/aws.ts";
 
 /** A group's in-service instances that differ from what the group would launch now. */
@@ -46,9 +47,11 @@ function describeWhyNotRolled(id: string, roll: RunItem | undefined): string {
   if (!isTried) return "not rolled since the launch template changed";
   const { blockers = [] } = roll.nodes?.find(({ nodeId }) => nodeId === id) ?? {};
   if (blockers.length > 0)
-    return listed(
-      blockers.map(({ why }) => why),
-      "; ",
+    return withDataAdviceOnce(
+      listed(
+        blockers.map(({ why }) => why),
+        "; ",
+      ),
     );
   return roll.finished
     ? `not replaced by roll ${roll.id}: ${roll.finished.why}`

@@ -1,8 +1,12 @@
+import { instanceIdsOf } from "../cluster/group-size.ts";
+import type { InstanceId } from "../contracts/ids.ts";
+import { isInService } from "../contracts/lifecycle.ts";
 import { isReplaced } from "../contracts/stored/run-item.ts";
 import type { Finish } from "../engine/engine.ts";
 import { PortError } from "../engine/ports/index.ts";
 import { findGroup } from "./group.ts";
 import { proven } from "./new-instances.ts";
+import { MAX_NAMED } from "./outcome.ts";
 import { findMachineFailure, revertImage, stateOf } from "./patching.ts";
 import { orError, type Roll, type RunOutcome, type RunResult, unlessDenied } from "./roll.ts";
 
@@ -23,7 +27,7 @@ export function concludeFailedLaunches(roll: Roll, result: Finish<RunOutcome>): 
 
 /** @returns the text for the outcome; undefined unless a machine of the current launch template has failed. */
 function reportFailure(roll: Roll): string | undefined {
-  const { id: run, askedAt, continuedAt = askedAt } = roll.record;
+  const { id: run, askedAt, continuedAt = askedAt, stopped } = roll.record;
   const [group, launches] = [findGroup(roll), roll.read("launches")];
   if (!group || !launches) return undefined;
   const { digest, machines, serving } = launches;
@@ -43,6 +47,7 @@ function reportFailure(roll: Roll): string | undefined {
     serving,
     hadJoined: hasStoppedAfterJoin(roll, why),
   };
+  if (stopped) roll.update({ stopped: { ...stopped, failedDigest: digest } });
   // A failing setup script is reported already.
   if (!roll.read("setupFailure")) roll.actions.push({ kind: "report-launches", failure });
   return (
@@ -78,6 +83,40 @@ function rejectImage(roll: Roll): string | undefined {
   if (!isOnlyImage || isOnlyImage instanceof PortError) return undefined;
   roll.updateImagePatching({ image, previous: working.image, verdict: "rejected" });
   return `image ${image} is rejected, and the group returns to ${working.image}`;
+}
+
+/**
+ * What a stopped roll adds to its outcome about the nodes that keep the suspected image, since Nomad still places jobs there.
+ * @param named the nodes that the outcome names already.
+ */
+export function describeSuspects(roll: Roll, named: readonly InstanceId[] = []): string {
+  // An operator has to be able to stop a run during an outage.
+  const suspects = orError(() => findSuspects(roll).filter((id) => !named.includes(id)));
+  if (suspects instanceof PortError)
+    return "; the nodes with the suspected image could not be read";
+  if (suspects.length === 0) return "";
+  const more = suspects.length > MAX_NAMED ? `, and ${suspects.length - MAX_NAMED} more` : "";
+  const also = named.length > 0 ? " also" : "";
+  return `; the suspected image is${also} still on ${suspects.slice(0, MAX_NAMED).join(", ")}${more}`;
+}
+
+/** Includes the instances that have joined since the roll has stopped, such as the replacement of an evacuated node. */
+function findSuspects(roll: Roll): InstanceId[] {
+  const { patch, stopped } = roll.record;
+  if (!stopped) return [];
+  const suspects = new Set(stopped.isExplainedByJob ? [] : roll.surge.avoid);
+  if (patch?.verdict === "rejected") {
+    for (const { id, image } of roll.read("fleet")?.machines ?? [])
+      if (image === patch.image) suspects.add(id);
+  } else if (stopped.failedDigest) {
+    const launches = roll.read("launches");
+    // The owner may have corrected the launch template meanwhile.
+    if (launches?.digest === stopped.failedDigest)
+      for (const id of launches.serving) suspects.add(id);
+  }
+  if (suspects.size === 0) return [];
+  const serving = roll.read("size")?.members.filter(isInService) ?? [];
+  return instanceIdsOf(serving).filter((id) => suspects.has(id));
 }
 
 /** Runs once the verdict of `rejectImage` is stored, and before failing nodes are replaced. */

@@ -5,7 +5,7 @@ import { PortError } from "../engine/ports/index.ts";
 import { HOLD_POLL_SECONDS } from "../nodes/cordons.ts";
 import { CORDON_POLL_SECONDS, endCordon, keepCordon, renewCordon } from "./cordon.ts";
 import { beginEmptying, concludeEmptying, refuseEmptying } from "./empty.ts";
-import { concludeFailedLaunches } from "./failed-launches.ts";
+import { concludeFailedLaunches, describeSuspects } from "./failed-launches.ts";
 import { releaseIfNeeded, terminateFallbacks } from "./fallbacks.ts";
 import {
   awaitNodes,
@@ -204,7 +204,7 @@ function end(roll: Roll, result: Finish<RunOutcome>): RunResult {
   const { cordon, patch } = roll.record;
   const mustRevert = patch?.verdict === "rejected" && !patch.limit;
   if (!(count || raiseTo || maximum || evacuate || cordon || mustRevert))
-    return { ...result, why: withEffects(result.why, roll.record) };
+    return { ...result, why: withEffects(result.why, roll.record) + describeSuspects(roll) };
   roll.updateSurge({ ending: { outcome: result.outcome, why: result.why, at: roll.now } });
   return again(1, PERSIST_BEFORE_ACTING);
 }

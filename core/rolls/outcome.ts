@@ -1,10 +1,11 @@
 import type { RunDetail } from "../contracts/events/outcomes.ts";
 import type { RunNode } from "../contracts/stored/run-item.ts";
+import { withDataAdviceOnce } from "../disruption/moves.ts";
 import { mergeHarms } from "../nodes/harm.ts";
 import type { RunRecord } from "./view.ts";
 
 /** The record and the outcome's event have to stay small. */
-const MAX_NAMED = 200;
+export const MAX_NAMED = 200;
 
 /** Limits each list in the outcome's text. The table of `drover runs ID` and the event have the other items. */
 const MAX_LISTED = 5;
@@ -24,7 +25,7 @@ export function byReason(
     const ids = named(all.map(([id]) => id));
     return all.length > 1 ? `each of ${ids}: ${why}` : `${ids} ${why}`;
   });
-  return named(parts, "; ");
+  return withDataAdviceOnce(named(parts, "; "));
 }
 
 export function statesOf(nodes: readonly RunNode[]): string {

@@ -9,6 +9,7 @@ import {
   type RunNode,
   requestKey,
 } from "../../core/contracts/stored/run-item.ts";
+import { listed } from "../../core/contracts/util/text.ts";
 import { ifUnreadable } from "../../core/engine/stored.ts";
 import { cordonNodes, liftCordons } from "../../core/nodes/cordons.ts";
 import { asksOf, isDryRun } from "../../core/rolls/follow.ts";
@@ -132,7 +133,7 @@ async function cordon(pass: RunPass): Promise<void> {
   if (!cordon) return;
   const nomad = await pass.ports.nomad();
   const { cordoned, others } = kindsOfNodes(pass);
-  const text = `made ${cordon.nodes.length} ${cordoned} nodes ineligible, so that allocations move to ${others} ones`;
+  const text = `made ${cordon.nodes.length} ${cordoned} ineligible, so that allocations move to ${others} ones`;
   await pass.act(text, () => cordonNodes(cordon.nodes, nomad));
   pass.update({ cordon: { ...cordon, isSet: true } });
 }
@@ -140,9 +141,10 @@ async function cordon(pass: RunPass): Promise<void> {
 /** Once a failing task has stopped the roll, the roll cordons the new nodes instead of the outdated ones. */
 function kindsOfNodes({ record }: RunPass): { cordoned: string; others: string } {
   const { cordon, surge } = record;
+  const siblings = cordon?.siblings ? ` and nodes of ${listed(cordon.siblings)}` : "";
   return cordon?.nodes.every(({ nodeId }) => surge?.avoid?.some((id) => id === nodeId))
-    ? { cordoned: "new", others: "old" }
-    : { cordoned: "outdated", others: "new" };
+    ? { cordoned: "new nodes", others: "old" }
+    : { cordoned: `outdated nodes${siblings}`, others: "new" };
 }
 
 /**
@@ -168,9 +170,8 @@ async function uncordon(pass: RunPass, group: GroupName, why: string): Promise<v
   );
   for (const id of drained) pass.saw(`${id} stays ineligible: somebody has drained it`);
   const { cordoned } = kindsOfNodes(pass);
-  if (hold && hold.why !== cordon.heldBy)
-    pass.saw(`${cordoned} nodes stay cordoned, since ${hold.why}`);
-  if (!hold) pass.did(`made the ${cordoned} nodes eligible again: ${why}`);
+  if (hold && hold.why !== cordon.heldBy) pass.saw(`${cordoned} stay cordoned, since ${hold.why}`);
+  if (!hold) pass.did(`made the ${cordoned} eligible again: ${why}`);
   pass.update({
     cordon: hold && { ...cordon, nodes: left, heldBy: hold.why },
     uncordonedAt: pass.now,

@@ -38,6 +38,14 @@ outsideGate(() => {
     expect((await playRoll({ ...STORY, size: 2, isRoomy: true, ...pool })).broken).toEqual([]);
   });
 
+  it("notices a node of a sibling group that stays cordoned", async () => {
+    const { broken } = await playRoll({ ...STORY, hasSibling: true }, ({ world, siblings }) => {
+      const { nomad } = world;
+      nomad.state.updateNode(nomad.node(world.nodeId(siblings[0])), { eligible: false });
+    });
+    expect(broken).toContain(ROLL_INVARIANTS.sibling);
+  });
+
   it("notices an old node that ends before a service has run on the new node", async () => {
     const { broken } = await playRoll({ ...STORY, size: 2 }, ({ world, old }) =>
       world.clock.in(90, () => world.aws.autoScaling.terminateInstance(old[0], false)),

@@ -1,4 +1,5 @@
 import fc from "fast-check";
+import { parse, stringify } from "yaml";
 import type { RunDetail } from "../../core/contracts/events/outcomes.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { deployVersions, FIRST_VERSIONS } from "../../local/servers/deployment.ts";
@@ -16,11 +17,14 @@ export const ROLL_INVARIANTS = {
   evidence:
     "beside a new node, no old node ends until some service, and each that has failed on the image, has run on a new node",
   blame: "no roll blames its image for what a workload does on any node",
+  sibling: "no node of a sibling group is cordoned for longer than a brief cordon may last",
   ends: "every roll begins and ends",
 } as const;
 
 /** The sweep finds a full disk, and healing reads the node, within this time. */
 const NOTICE_SECONDS = 180;
+/** A brief cordon's time limit, and a minute for lifting it. */
+const BRIEF_CORDON_SECONDS = 360;
 const STEP_SECONDS = 5;
 const RUN = "ROLL-1";
 
@@ -79,6 +83,7 @@ const POOL = fc.record({
   isRoomy: fc.boolean(),
   isAtMaximum: fc.constantFrom(true, false, false),
   cordon: fc.constantFrom("none", undefined, undefined),
+  hasSibling: fc.boolean(),
 });
 
 export function simulateRoll(seed: number) {
@@ -88,12 +93,8 @@ export function simulateRoll(seed: number) {
 
 /** @param prepare changes the cluster before the story begins. */
 export async function playRoll(story, prepare?): Promise<{ broken: string[]; lines: string[] }> {
-  const { of, scenes, workloads = [], isRoomy, isAtMaximum, cordon } = story;
-  const size = story.size + (isRoomy ? 2 : 0);
-  const file = SHIPPED.init()
-    .replace("maxSize: 3", `maxSize: ${isAtMaximum ? size : size + 3}`)
-    .replace("minSize: 1", `minSize: ${size}`);
-  const world = await WholeCluster.deployed(file);
+  const { of, scenes, workloads = [], cordon, hasSibling } = story;
+  const world = await WholeCluster.deployed(fileOf(story));
   const { clock } = world;
   world.nomad.registerJob({ id: "wiki", check: true, memoryMb: 30_000, count: story.size });
   for (const name of workloads) UNTIDY[name](world);
@@ -102,6 +103,7 @@ export async function playRoll(story, prepare?): Promise<{ broken: string[]; lin
   const stage = {
     world,
     group,
+    siblings: hasSibling ? world.serving("spot") : [],
     old: [...world.serving(), ...world.serverIds()],
     unhealthySince: new Map(),
   };
@@ -116,15 +118,31 @@ export async function playRoll(story, prepare?): Promise<{ broken: string[]; lin
   return { broken, lines: [...world.history(), end, ...broken.map((each) => `BROKEN: ${each}`)] };
 }
 
+function fileOf({ size, isRoomy, isAtMaximum, hasSibling }): string {
+  const file = parse(SHIPPED.init());
+  const { pools } = file.cluster;
+  const minSize = size + (isRoomy ? 2 : 0);
+  Object.assign(pools[0], { minSize, maxSize: isAtMaximum ? minSize : minSize + 3 });
+  const spot = { name: "spot", nodePool: "default", spotPercent: 100, capacity: undefined };
+  if (hasSibling) pools.push({ ...pools[0], ...spot, minSize: 2, maxSize: 2 });
+  return stringify(file);
+}
+
 /** A replica counts as having run after this time. */
 const STEADY_SECONDS = 120;
 
 /**
  * @returns a check for each step: whether a service is owed a run although a new node exists. A group at its maximum gets its first new
  * node only for an old one. A service that fails on an old node too has not failed on the image. All services of these stories can move.
+ * A sibling's nodes are neither old nor new, and the roll can't move their services.
  */
-function watchEvidence({ nomad, clock }, old: readonly string[]): () => boolean {
-  const isNew = ({ nodeName }) => !old.includes(nodeName);
+function watchEvidence(
+  { nomad, clock },
+  old: readonly string[],
+  siblings: readonly string[],
+): () => boolean {
+  const isOld = ({ nodeName }) => old.includes(nodeName);
+  const isNew = ({ nodeName }) => !old.includes(nodeName) && !siblings.includes(nodeName);
   const [failed, failedOnOld, proven] = [new Set(), new Set(), new Set()];
   return () => {
     const all = [...nomad.state.allocations.values()].filter(({ job }) => job.type === "service");
@@ -137,13 +155,15 @@ function watchEvidence({ nomad, clock }, old: readonly string[]): () => boolean 
     for (const { job } of steady) proven.add(job.id);
     const isOwed = ({ job }) =>
       proven.size === 0 || (failed.has(job.id) && !failedOnOld.has(job.id) && !proven.has(job.id));
-    const hasNewNode = [...nomad.state.nodes.values()].some(({ name }) => !old.includes(name));
-    return hasNewNode && running.some((each) => !isNew(each) && isOwed(each));
+    const hasNewNode = [...nomad.state.nodes.values()].some(({ name }) =>
+      isNew({ nodeName: name }),
+    );
+    return hasNewNode && running.some((each) => isOld(each) && isOwed(each));
   };
 }
 
 /** Lets time pass until a quarter of an hour after the roll. @returns the broken invariants. */
-async function watch({ world, group, old, unhealthySince }): Promise<string[]> {
+async function watch({ world, group, old, siblings, unhealthySince }): Promise<string[]> {
   const { clock } = world;
   const broken = new Set<string>();
   const inService = () =>
@@ -152,7 +172,8 @@ async function watch({ world, group, old, unhealthySince }): Promise<string[]> {
   const age = (at = clock.now()) => secondsBetween(at, clock.now());
   const [beganAt, size] = [clock.now(), countOld()];
   let [oldBefore, isRefilled] = [size, true];
-  const lacksEvidence = watchEvidence(world, old);
+  const lacksEvidence = watchEvidence(world, old, siblings);
+  let siblingsEligibleAt = beganAt;
   let end: RunDetail | undefined;
   while (age(end?.at) < 900 && age(beganAt) < 3 * 3_600) {
     await clock.advance(STEP_SECONDS);
@@ -164,6 +185,9 @@ async function watch({ world, group, old, unhealthySince }): Promise<string[]> {
       broken.add(ROLL_INVARIANTS.fallback);
     if (lacksEvidence() && hasEndedOld && !end && group !== world.group)
       broken.add(ROLL_INVARIANTS.evidence);
+    if (siblings.every((id) => world.nomad.node(world.nodeId(id)).eligible))
+      siblingsEligibleAt = clock.now();
+    if (age(siblingsEligibleAt) > BRIEF_CORDON_SECONDS) broken.add(ROLL_INVARIANTS.sibling);
     oldBefore = countOld();
     isRefilled = (isRefilled && !hasEndedOld) || inService().length >= group.desiredCapacity;
     if (!end) {

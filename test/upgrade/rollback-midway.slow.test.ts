@@ -7,6 +7,7 @@ import { isFallback } from "../../core/contracts/stored/node-item.ts";
 import { modelSurroundings } from "../../local/in-process.ts";
 import { handlerOf } from "../../local/stack/functions.ts";
 import { REPOSITORY } from "../helpers/samples.ts";
+import { GROUP } from "../helpers/scenario.ts";
 import { extractCommit, lastRelease } from "./releases.ts";
 import { BEGIN_SECONDS, STORIES } from "./stories.ts";
 import { World } from "./world.ts";
@@ -25,8 +26,7 @@ const isDrainingForTrial = (world: World) =>
   isDraining(world) && world.records().some(({ surge }) => surge?.trial);
 
 /** @returns the jobs whose tasks have ended with an instance, and the nodes that stay cordoned. */
-async function rollBack(name: string, isDue: (world: World) => boolean) {
-  const story = STORIES[name];
+async function rollBack(story, isDue: (world: World) => boolean) {
   const world = new World(story);
   onTestFinished(() => world.close());
   const surroundings = modelSurroundings(world.cluster, world.table);
@@ -51,12 +51,29 @@ it.each([
   ["roll at the maximum", isDrainingForTrial],
   ["replacement behind a load balancer", isDraining],
 ])("%s: a rollback during the drain kills no task, and leaves no cordon", async (name, isDue) => {
-  expect(await rollBack(name, isDue)).toEqual({ killed: [], cordoned: [] });
+  expect(await rollBack(STORIES[name], isDue)).toEqual({ killed: [], cordoned: [] });
+});
+
+it("a rollback during a trial leaves no node of a sibling group cordoned", async () => {
+  const { roll } = STORIES;
+  const siblings: string[] = [];
+  const story = {
+    ...roll,
+    config: { ...roll.config, groups: [{ name: GROUP }, { name: "spot" }] },
+    begin(world: World) {
+      siblings.push(...world.cluster.addGroup({ name: "spot", instances: 2, image: {} }));
+      world.clock.in(120, () => roll.begin(world));
+    },
+  };
+  const isSiblingCordoned = (world: World) =>
+    world.records().some(({ cordon }) => cordon?.isSet) &&
+    siblings.every((id) => !world.cluster.nomad.node(world.cluster.nodeId(id)).eligible);
+  expect(await rollBack(story, isSiblingCordoned)).toEqual({ killed: [], cordoned: [] });
 });
 
 // The last release does not know that a drained node can still run system jobs. The changelog says so.
 it("after a rollback during a trial, only the fallback's system job ends with its instance", async () => {
-  expect(await rollBack("roll at the maximum", hasFallback)).toEqual({
+  expect(await rollBack(STORIES["roll at the maximum"], hasFallback)).toEqual({
     killed: ["ingress"],
     cordoned: [],
   });
