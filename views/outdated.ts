@@ -4,10 +4,10 @@ import { listGroups } from "../core/clients/aws/auto-scaling.ts";
 import { findOutdated } from "../core/clients/aws/outdated.ts";
 import { readScalingGroup } from "../core/clients/aws/scaling-group.ts";
 import type { Config } from "../core/contracts/config/index.ts";
+import { withDataAdviceOnce } from "../core/contracts/data-advice.ts";
 import { isInService } from "../core/contracts/lifecycle.ts";
 import type { RunItem } from "../core/contracts/stored/run-item.ts";
 import { counted, listed } from "../core/contracts/util/text.ts";
-import { withDataAdviceOnce } from "../core/disruption/moves.ts";
 import { openClient } from "./sources/aws.ts";
 
 /** A group's in-service instances that differ from what the group would launch now. */

@@ -1,6 +1,6 @@
+import { withDataAdviceOnce } from "../contracts/data-advice.ts";
 import type { RunDetail } from "../contracts/events/outcomes.ts";
 import type { RunNode } from "../contracts/stored/run-item.ts";
-import { withDataAdviceOnce } from "../disruption/moves.ts";
 import { mergeHarms } from "../nodes/harm.ts";
 import type { RunRecord } from "./view.ts";
 

@@ -66,6 +66,8 @@ outsideGate(() => {
     const journal = world.table.items().flatMap(({ text }) => text ?? []);
     expect(journal.join("\n")).not.toContain("a node with the previous image has to join");
     expect(cordoned()).toEqual([]);
+    // The roll has withdrawn evacuations of nodes that its own cordon included.
+    expect(journal.join("\n")).not.toContain("somebody else");
   });
 
   it.each([
