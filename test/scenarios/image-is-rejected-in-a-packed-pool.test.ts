@@ -6,15 +6,22 @@ import { NEW, OLD } from "../helpers/patching.ts";
 
 const SERVICE = { check: true, warmUpSeconds: 10, restarts: { attempts: 2 } };
 
-/** Lets time pass until patching has taken the image back. */
-async function rejectedImage({ size = 6, memoryMb = 27_000, bootSeconds = 0, pool = {} }) {
+/** Lets time pass until patching has taken the image back. @param spared how many of the later services work on the image. */
+async function rejectedImage({
+  size = 6,
+  memoryMb = 27_000,
+  bootSeconds = 0,
+  pool = {},
+  spared = 0,
+}) {
   const first = [0, 1, 2].map((n) => [0, { id: `small${n}`, memoryMb: 18_000, ...SERVICE }]);
   const ids = Array.from({ length: 2 * (size - 1) }, (_, n) => `app${n}`);
   const later = ids.map((id, n) => [1 + (n % (size - 1)), { id, memoryMb, ...SERVICE }]);
+  const crashing = ids.slice(spared);
   const { world } = await withApplication(size, {
     pool: { maxSize: 14, ...pool },
     jobs: [...first, ...later],
-    fault: { how: "crash", afterSeconds: 60, jobs: ids },
+    fault: { how: "crash", afterSeconds: 60, jobs: crashing },
   });
   const { aws, clock, nomad } = world;
   if (bootSeconds) world.setImage("default", { bootSeconds });
@@ -24,7 +31,7 @@ async function rejectedImage({ size = 6, memoryMb = 27_000, bootSeconds = 0, poo
   const imagesOf = (id) => nomad.serving(id).map(({ nodeName }) => aws.ec2.get(nodeName).imageId);
   return {
     world,
-    notReturned: () => ids.filter((id) => imagesOf(id).join() !== OLD),
+    notReturned: () => crashing.filter((id) => imagesOf(id).join() !== OLD),
     cordoned: () =>
       [...nomad.state.nodes.values()].filter((node) => node.status === "ready" && !node.eligible),
   };
@@ -35,6 +42,7 @@ it.each(
     ["the old nodes are full, and the pool may grow", {}],
     ["the added node boots slowly", { bootSeconds: 150 }],
     ["Nomad reschedules the failed replicas only after their node is empty", { size: 4 }],
+    ["a healthy service's lack of capacity blocks the evacuation", { spared: 5 }],
     ["the old nodes have spare capacity", { memoryMb: 9_000 }],
   ]),
 )("services return after their image is taken back: %s", async (_, story) => {

@@ -90,6 +90,25 @@ outsideGate(() => {
     },
   );
 
+  it("the outcome names the nodes with an image that a failed join has rejected", async () => {
+    const { world } = await withApplication(3, { pool: { maxSize: 8 } });
+    const { aws, clock, runs } = world;
+    const withImage = () => world.serving().filter((id) => aws.ec2.get(id).imageId === NEW);
+    const grow = (desired: number) =>
+      aws.autoScaling.updateGroup(world.pool().name, { min: desired, desired });
+    publishImage(world);
+    await clock.until(() => withImage().length === 1, 3_600);
+    grow(6);
+    await clock.until(() => withImage().length === 3, 300);
+    world.setImage("default", { failure: { kind: "no-consul" } });
+    grow(7);
+    await clock.until(() => runs.length > 0, 7_200);
+
+    expect(runs[0].why).toContain("did not come up");
+    expect(suspectsIn(runs[0].why)).toEqual(withImage());
+    expect(withImage()).not.toEqual([]);
+  });
+
   it("the advice about local data stands once, and the mail says what to correct", async () => {
     const withData = [
       "grafana",

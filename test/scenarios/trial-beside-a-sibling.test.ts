@@ -101,6 +101,15 @@ outsideGate(() => {
     expect(world.serving()).toEqual(old);
   });
 
+  it("the roll cordons no sibling after its trial", async () => {
+    const { world, old, cordonedSiblings } = await besideSpot();
+    askForRoll(world, { settle: "3m" });
+    await world.clock.until(() => old.every((id) => !world.serving().includes(id)), 900);
+    await world.clock.until(() => cordonedSiblings().length === 0, 120);
+    await world.clock.until(() => cordonedSiblings().length > 0 || world.runs.length > 0, 1_800);
+    expect(world.runs).toMatchObject([{ outcome: "done" }]);
+  });
+
   it("the group's last outdated node moves its service to the new node", async () => {
     const { world } = await besideSpot({ pool: { minSize: 1 } });
     askForRoll(world, { settle: "3m" });
