@@ -85,19 +85,15 @@ function rejectImage(roll: Roll): string | undefined {
   return `image ${image} is rejected, and the group returns to ${working.image}`;
 }
 
-/**
- * What a stopped roll adds to its outcome about the nodes that keep the suspected image, since Nomad still places jobs there.
- * @param named the nodes that the outcome names already.
- */
-export function describeSuspects(roll: Roll, named: readonly InstanceId[] = []): string {
+/** What a stopped roll adds to its outcome about the nodes that keep the suspected image, since Nomad still places jobs there. */
+export function describeSuspects(roll: Roll): string {
   // An operator has to be able to stop a run during an outage.
-  const suspects = orError(() => findSuspects(roll).filter((id) => !named.includes(id)));
+  const suspects = orError(() => findSuspects(roll));
   if (suspects instanceof PortError)
     return "; the nodes with the suspected image could not be read";
   if (suspects.length === 0) return "";
   const more = suspects.length > MAX_NAMED ? `, and ${suspects.length - MAX_NAMED} more` : "";
-  const also = named.length > 0 ? " also" : "";
-  return `; the suspected image is${also} still on ${suspects.slice(0, MAX_NAMED).join(", ")}${more}`;
+  return `; the suspected image is still on ${suspects.slice(0, MAX_NAMED).join(", ")}${more}`;
 }
 
 /** Includes the instances that have joined since the roll has stopped, such as the replacement of an evacuated node. */
