@@ -111,7 +111,6 @@ export async function composeScaler(
       const session = await openVault(wiring);
       return {
         ...(await connectServers(wiring)),
-        clock: wiring.clock,
         pingVault: session && (() => pingVault(session)),
       };
     }),

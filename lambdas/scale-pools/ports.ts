@@ -28,7 +28,7 @@ export interface ScalePorts
   > {
   readonly nomad: PoolsNomad;
   /** The clients for rebalancing. They connect at the first call. */
-  servers(): Promise<Pick<Ports, "nomad" | "consul" | "pingVault" | "clock">>;
+  servers(): Promise<Pick<Ports, "nomad" | "consul" | "pingVault">>;
   readonly groups: GroupSizes;
   /** Suspends one of a group's Auto Scaling processes. */
   suspendProcess(group: GroupName, process: string): Promise<void>;
