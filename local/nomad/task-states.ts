@@ -34,7 +34,9 @@ function stateOf(task: Task, allocation: ModelAllocation): TaskState {
   const { hook, isSidecar } = task.lifecycle ?? {};
   if (clientStatus === "complete" || clientStatus === "failed") return "dead";
   if (hook === "poststop") return "pending";
-  if (hook === "prestart" && events.length === 0) return "pending";
+  // A start that hangs holds all tasks, and a template only its own.
+  const hasBegun = starts > 0 || events.some(({ type }) => type === "Template");
+  if (hook === "prestart" && !hasBegun) return "pending";
   if (isBehindPrestart(allocation)) return hook === "prestart" ? "running" : "pending";
   if (hook === "poststart" && starts === 0) return "pending";
   if (hook) return isSidecar ? "running" : "dead";
