@@ -32,8 +32,8 @@ export function holderOf(node: NomadNode, seen: IneligibleNodes | undefined): Ho
 }
 
 /**
- * The roster without the nodes that healing leaves alone, because somebody else has drained them, or for their data. They are no evidence of an outage,
- * and delay no repair.
+ * The roster without the nodes that healing leaves alone, because somebody else has drained them, or for their data. They are no
+ * evidence of an outage.
  */
 export async function withoutSparedNodes(subject: Subject, whole: Roster): Promise<Roster> {
   const roster = await withoutKeptNodes(subject, whole);

@@ -31,6 +31,23 @@ describe("the disruption budget of a pool", () => {
     expect(fewestServing).toBeGreaterThanOrEqual(19);
   });
 
+  it.each([
+    [
+      "that is up waits for",
+      (world, id) => world.cluster.nomad.setDiskUsed(world.cluster.nodeId(id), 99),
+      true,
+    ],
+    ["that is down does not wait for", (world, id) => world.kill(id, "nomad"), false],
+  ])("the repair of a node %s an instance without a Nomad node", async (_, fail, stays) => {
+    const world = new HealWorld({ restartHelps: false, budget: { pool: 1, zone: 1 } });
+    const [broken, missing] = world.instances;
+    world.loseNode(missing);
+    await fail(world, broken);
+    world.hint(broken);
+    await world.clock.advance(HOUR);
+    expect(world.members().includes(broken)).toBe(stays);
+  });
+
   it.each(["replace", "cordon"] as const)(
     "limits how many nodes are cordoned (%s), even when no replacement joins",
     async (rebalance) => {

@@ -417,9 +417,13 @@ export class World extends Launches {
     return this.secondsLeft(id) <= TOLERANCE_SECONDS;
   }
 
+  isBroken(id: string): boolean {
+    return this.#failing.has(id) || this.wasSilent.has(id);
+  }
+
   /** Whether the work has to leave an instance, whatever becomes of it. */
   isForced(id: string): boolean {
-    if (this.#failing.has(id) || this.wasSilent.has(id)) return true;
+    if (this.isBroken(id)) return true;
     if (!this.isServing(id)) return !this.replaced.has(id);
     return this.maintenance.forces(id) || this.isDue(id);
   }

@@ -57,6 +57,14 @@ describe.each(TABLES)("the budget in %s", (_, openTable) => {
     expect(await budget.holders(POOL, holder(2).nodeId)).toEqual([]);
   });
 
+  it("notes when the slot of planned work becomes a repair's", async () => {
+    const { budget, until } = await start();
+    for (const isPlanned of [true, false]) {
+      await budget.take(POOL, { ...holder(1), isPlanned }, until(), atMost(1));
+      expect(await budget.holders(POOL, holder(2).nodeId)).toMatchObject([{ isPlanned }]);
+    }
+  });
+
   it("has a slot again when one is given back", async () => {
     const { budget, take } = await start();
     await take(1, 1);
