@@ -16,7 +16,14 @@ import { evacuate, moveOnce } from "./move.ts";
 import { yieldToOthers } from "./others.ts";
 import { probe } from "./probe.ts";
 import { confirmReplacement } from "./probe-breaker.ts";
-import { conclude, confirm, releaseUnlessHandedOver, replace, waitForRecovery } from "./replace.ts";
+import {
+  conclude,
+  confirm,
+  recordRecovery,
+  releaseUnlessHandedOver,
+  replace,
+  waitForRecovery,
+} from "./replace.ts";
 import { followRestart, restartAgents, restartOnRequest, verify } from "./restart.ts";
 import { yieldToStandby } from "./standby.ts";
 import type { HealStep } from "./state.ts";
@@ -85,7 +92,7 @@ export const healNode: Flow<HealPass> = {
       replace,
     ].map((step) => liftingCordon(namingMovedData(step))),
   whileWaiting: [],
-  atEnd: [releaseUnlessHandedOver, removeProbe],
+  atEnd: [recordRecovery, releaseUnlessHandedOver, removeProbe],
 };
 
 async function readLifecycle(pass: HealPass): Promise<StepResult> {

@@ -60,6 +60,40 @@ it("with the file of drover init, a hung host returns with its data, and nobody 
   expect(blockReports(world)).toEqual([]);
 });
 
+describe("a reboot that works", () => {
+  const rebootMails = ({ mails }) => mails.filter(({ text }) => /reboot/.test(text));
+
+  it("sends one mail, also for a second hang within the hour", async () => {
+    const { world, clock, id } = await fromInit();
+    await clock.advance(1_800);
+    expect(world.mails).toEqual([]);
+    for (const count of [1, 2]) {
+      await world.hang(id, "curable");
+      await clock.advance(2_400);
+      expect(rebootMails(world)).toHaveLength(count);
+    }
+    expect(rebootMails(world)[1].text).toMatch(
+      `${id} of shop-default: hung, and is healthy after a reboot`,
+    );
+    expect(world.alarmStates("repair-blocked")).toEqual([]);
+  });
+
+  outsideGate(() => {
+    it("sends that mail, and counts as one recovery, although EventBridge fails when the node returns", async () => {
+      const { world, clock, id, reboots } = await fromInit();
+      await world.hang(id, "curable");
+      await clock.until(() => reboots.length > 0, 1_800);
+      world.aws.faults.throttle("events:PutEvents");
+      await clock.advance(420);
+      expect([world.serving().includes(id), rebootMails(world)]).toEqual([true, []]);
+      world.aws.faults.heal();
+      await clock.advance(300);
+      expect(rebootMails(world)).toHaveLength(1);
+      expect(blockReports(world)).toEqual([]);
+    });
+  });
+});
+
 describe("a host that a reboot does not bring back", () => {
   it("is kept and reported, and later operations don't reboot it again", async () => {
     const { hang, clock, reboots, reports, isUp } = await withDatabase(SHORT_OPERATIONS);
