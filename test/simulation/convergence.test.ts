@@ -37,6 +37,30 @@ it("a cluster from drover init converges", async () => {
 });
 
 outsideGate(() => {
+  it("a service returns soon after 90 minutes in which no node could start its tasks", async () => {
+    const jobs = [
+      { id: "web", count: 3, memoryMb: 14_000, check: true },
+      { id: "db", count: 1, memoryMb: 14_000, disk: { sticky: true } },
+    ];
+    const replaceOthers = (world) => {
+      const others = world.members().filter((id) => id !== world.hostsOf("db")[0]);
+      for (const id of others) world.cluster.aws.autoScaling.terminateInstance(id, false);
+    };
+    const scenes = [
+      launchesFail("no-nomad", 5_400),
+      replaceOthers,
+      nodeFailsTasks({ how: "setup" }, (world) => world.hostsOf("db")[0]),
+    ].map((happening) => ({ at: 0, happening }));
+    const asFound = {
+      isNamedAfterHost: true,
+      hasConsul: true,
+      pools: [],
+      withoutLaunchHook: { bootSeconds: 177 },
+    };
+    const played = await play({ setting: { ...setting, jobs, asFound }, scenes }, 3 * 3_600);
+    expect(played.breaches, tellStory(played, true).join("\n")).toEqual([]);
+  });
+
   it("it converges when a zone returns, and Auto Scaling evens the group out", async () => {
     const sizes: number[][] = [];
     const happening = (world) => {

@@ -13,12 +13,13 @@ import { FIRST_GOSSIP_KEY, operatorOf, type Until, untilBy } from "../shared.ts"
 import { gcLimits, type RealNomad, startRealNomad } from "./real-nomad.ts";
 
 /**
- * What a token may do: what the docs tell operators to give Drover; or node writes and read-job everywhere,
+ * What a token may do: what the docs tell operators to give Drover, on any Nomad or with nomad-retry; or node writes and read-job everywhere,
  * nowhere, in one namespace, or in all but one; or read-job everywhere with submit-job in one namespace; or look at nodes
  * and no more; or what infra/policies/nomad-rotate.hcl says; or write variables and read none.
  */
 type TokenKind =
   | "drover"
+  | "retrying"
   | "everywhere"
   | "nowhere"
   | "default-only"
@@ -82,6 +83,7 @@ export async function allocationsOf(nomad: Nomad, node: ContractNode, jobId: str
 
 const TOKENS: Record<TokenKind, TokenInput> = {
   drover: DROVER_NOMAD_TOKEN,
+  retrying: DROVER_NOMAD_TOKEN,
   everywhere: { node: "write", namespaces: { "*": ["read-job"] } },
   nowhere: { node: "write" },
   submitting: {
@@ -171,6 +173,7 @@ const NODE_WRITE = `node { policy = "write" }`;
 
 const RULES: Record<TokenKind, string> = {
   drover: documentedPolicy("nomad-drover"),
+  retrying: documentedPolicy("nomad-drover") + documentedPolicy("nomad-retry"),
   everywhere: `${NODE_WRITE}\nnamespace "*" { capabilities = ["read-job"] }`,
   nowhere: NODE_WRITE,
   submitting: `${NODE_WRITE}
