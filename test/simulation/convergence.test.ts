@@ -43,21 +43,26 @@ outsideGate(() => {
       { id: "db", count: 1, memoryMb: 14_000, disk: { sticky: true } },
     ];
     const replaceOthers = (world) => {
-      const others = world.members().filter((id) => id !== world.hostsOf("db")[0]);
+      const others = world.members().filter((id) => id !== world.first);
       for (const id of others) world.cluster.aws.autoScaling.terminateInstance(id, false);
     };
+    // By then the pool has shrunk to two nodes. The database keeps the broken one, on which `web` fails after each probe.
     const scenes = [
-      launchesFail("no-nomad", 5_400),
-      replaceOthers,
-      nodeFailsTasks({ how: "setup" }, (world) => world.hostsOf("db")[0]),
-    ].map((happening) => ({ at: 0, happening }));
+      { at: 1, happening: nodeFailsTasks({ how: "setup" }, (world) => world.first) },
+      { at: 27, happening: launchesFail("no-nomad", 5_400) },
+      { at: 36, happening: replaceOthers },
+      { at: 55, happening: (world) => void world.launch(1) },
+    ];
     const asFound = {
       isNamedAfterHost: true,
       hasConsul: true,
       pools: [],
       withoutLaunchHook: { bootSeconds: 177 },
     };
-    const played = await play({ setting: { ...setting, jobs, asFound }, scenes }, 3 * 3_600);
+    const played = await play(
+      { setting: { ...setting, seed: 708_822, binPacking: false, jobs, asFound }, scenes },
+      3 * 3_600,
+    );
     expect(played.breaches, tellStory(played, true).join("\n")).toEqual([]);
   });
 
