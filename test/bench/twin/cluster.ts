@@ -1,6 +1,7 @@
 import { MemoryTable } from "../../../local/aws/table.ts";
 import { plusSeconds, VirtualClock } from "../../../local/clock.ts";
 import { ModelCluster } from "../../../local/cluster.ts";
+import { LOCAL_BUS } from "../../../local/stack/stack.ts";
 import { AS_FOUND } from "../../helpers/attached.ts";
 import { attachLoadBalancer, INGRESS } from "../../helpers/load-balancer.ts";
 import { attach, configure } from "../../helpers/twin-pool.ts";
@@ -50,6 +51,7 @@ export class Twin extends ModelCluster {
   readonly cutOff = new Set<string>();
   readonly errors: string[] = [];
   readonly story: Story;
+  readonly side: Side;
   group;
   loadBalancer;
 
@@ -57,6 +59,7 @@ export class Twin extends ModelCluster {
     const settings = { binPacking: true, hasProbes: false, nomadServers: 3, seed: story.seed };
     super(new VirtualClock(), { ...settings, clientIntroduction: { enforcement: "none" } });
     this.story = story;
+    this.side = side;
     this.createGroup({ hooks: side === "plain" ? [] : [HOOK] });
     // What `drover init --yes --alarm-email` writes, with healing in `act`.
     const entry = {
@@ -68,7 +71,13 @@ export class Twin extends ModelCluster {
     };
     const mode = side === "act" ? "act" : "observe";
     // The plain side gets the token too, since creating it draws from Nomad's chance.
-    const config = configure(this, { mode, nodeNames: "host-name", groups: [entry] });
+    const runbooks = { principals: [`arn:aws:iam::${this.aws.account}:role/operator`] };
+    const config = configure(this, {
+      mode,
+      nodeNames: "host-name",
+      groups: [entry],
+      ...(/Drain Nodes/.test(story.incident) && { runbooks }),
+    });
     if (side === "script") runDrainScript(this);
     else if (side !== "plain")
       this.table = attach(this, config, (error) => this.errors.push(String(error)));
@@ -134,6 +143,26 @@ export class Twin extends ModelCluster {
         !this.nomad.faultOf(node.id)
       );
     });
+  }
+
+  /** With Drain Nodes where Drover acts, and otherwise with `nomad node drain`. */
+  drainForDays(id: string): void {
+    if (this.side === "act") {
+      const Detail = JSON.stringify({ nodes: [id], for: "3d", why: "an investigation" });
+      const event = {
+        EventBusName: LOCAL_BUS,
+        Source: "drover.runbook",
+        DetailType: "Drain Nodes",
+        Detail,
+      };
+      this.aws.eventBridge.putEvents([event]);
+    } else {
+      const drain = { deadlineNanoseconds: 3_600e9, ignoreSystemJobs: false };
+      this.nomad.writes.drain(this.nomad.node(this.nodeId(id)), drain, {
+        markEligible: false,
+        meta: null,
+      });
+    }
   }
 
   failHost(id: string): void {

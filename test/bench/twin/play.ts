@@ -1,5 +1,5 @@
 import { SERVICES, type Side, type Story, Twin } from "./cluster.ts";
-import { chanceOf, INCIDENTS, RETIREMENT_SECONDS } from "./stories.ts";
+import { chanceOf, INCIDENTS, RETIREMENT_SECONDS, SINGLE_INCIDENTS } from "./stories.ts";
 
 export interface Run {
   /** What ran on each node before the incident. */
@@ -35,7 +35,8 @@ export async function play(story: Story, side: Side, luck = 0, isTraced = false)
   const printTrace = isTraced ? trace(world, start, layout) : undefined;
   nomad.state.chance = chanceOf(1_000 * story.seed + luck);
 
-  const result = INCIDENTS[story.incident](world, world.hostOf(story.hits));
+  const incident = INCIDENTS[story.incident] ?? SINGLE_INCIDENTS[story.incident];
+  const result = incident(world, world.hostOf(story.hits));
   const repairs = [result].flat(2).filter((each) => typeof each === "function");
   for (const repair of repairs) clock.in(story.lasts, repair);
   let busyUntil = repairs.length > 0 ? story.lasts : 0;
@@ -43,7 +44,7 @@ export async function play(story: Story, side: Side, luck = 0, isTraced = false)
 
   const down = Object.fromEntries(SERVICES.map((job) => [job, 0]));
   let capacityBack = 0;
-  const end = story.incident === "instance refresh" ? 7_200 : 4_800;
+  const end = story.incident === "instance refresh" ? 7_200 : Math.max(4_800, story.lasts + 2_100);
   const isOver = () =>
     seconds() > busyUntil + 330 &&
     aws.ec2.list().filter(({ id }) => world.isUp(id)).length === world.group.desiredCapacity &&

@@ -82,6 +82,21 @@ export const INCIDENTS: Record<string, (world: Twin, id: string) => unknown> = {
   },
 };
 
+/** The table has one row for each of these, and no seed draws them. */
+export const SINGLE_INCIDENTS: typeof INCIDENTS = {
+  "hung host beside Drain Nodes": (w, id) => {
+    // Drover drains no node of a full pool. So the pool gets a spare node, and is full again once that is drained.
+    w.groups.setDesiredCapacity(w.group.name, w.story.nodes + 1);
+    w.clock.in(180, () => w.drainForDays(w.working().at(-1)));
+    w.clock.in(300, () => void w.hang(id, "lasting"));
+  },
+  "registry away for 90 minutes": (w) => {
+    w.nomad.setJobFault("wiki", { how: "pull" });
+    for (const each of w.nomad.serving("wiki")) w.nomad.failAllocation(each);
+    return () => w.nomad.setJobFault("wiki", undefined);
+  },
+};
+
 const USUAL = { seed: 1, nodes: 6, warmUp: 30, isFull: false };
 const WORKLOADS = {
   "single replica": { ...USUAL, hits: "wiki", lasts: 2_700, at: 7 },
@@ -109,6 +124,13 @@ export const TABLE: readonly Story[] = [
     incident: "retirement",
     workload: "load balancer",
     hasLoadBalancer: true,
+  },
+  { ...WORKLOADS["full pool"], incident: "hung host beside Drain Nodes", workload: "full pool" },
+  {
+    ...WORKLOADS["single replica"],
+    incident: "registry away for 90 minutes",
+    workload: "single replica",
+    lasts: 5_400,
   },
 ];
 

@@ -34,6 +34,8 @@ const GAINS: Readonly<Record<string, Seconds>> = {
   "dead agent (database)": { db: 1_000 },
   "hung host (database)": { db: 400 },
   "hung host (unpinned database in a full pool)": { db: 400 },
+  "hung host beside Drain Nodes (full pool)": { api: 3_000 },
+  "registry away for 90 minutes (single replica)": { wiki: 1_400 },
   "dead Docker (full pool)": { api: 90 },
   "dead Docker (database)": { db: 1_000 },
   "retirement (single replica)": { wiki: 20 },
