@@ -33,8 +33,13 @@ export function withGroupSettings(setting: Setting): Setting {
     weight: [4][share(5, 4)],
     protectsForSeconds: [1_200][share(20, 7)],
     unmanagedNodes: [2][share(140, 4)],
+    namesDiffer: share(3, 2) === 0,
   };
-  return { ...setting, asFound, jobs: [...setting.jobs, ...(loadBalancer ? [INGRESS] : [])] };
+  const hasChecksInConsul = asFound.hasConsul && share(7, 3) > 0;
+  const jobs = setting.jobs.map((job) =>
+    job.check && hasChecksInConsul ? { ...job, check: "consul" as const } : job,
+  );
+  return { ...setting, asFound, jobs: [...jobs, ...(loadBalancer ? [INGRESS] : [])] };
 }
 
 export const GROUP_INVARIANTS: Readonly<Record<string, Invariant>> = {

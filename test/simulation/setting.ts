@@ -50,6 +50,8 @@ export interface Setting {
   readonly asFound?: {
     readonly isNamedAfterHost: boolean;
     readonly hasConsul: boolean;
+    /** Consul names a node after its instance if Nomad names it after its host, and the reverse. */
+    readonly namesDiffer?: boolean;
     /** As after `drover init`: an instance is in service while it boots, and its node is eligible at once. */
     readonly withoutLaunchHook?: { readonly bootSeconds: number };
     /** More groups, each in a node pool of its own, and whether the file names that pool. */

@@ -499,11 +499,13 @@ export class World extends Launches {
 
 function imageOf({ asFound }: Setting): MachineImage {
   if (!asFound) return {};
-  const { isNamedAfterHost, hasConsul: consul, withoutLaunchHook } = asFound;
+  const { isNamedAfterHost, hasConsul: consul, namesDiffer, withoutLaunchHook } = asFound;
   return {
     introductionPath: false,
     isNamedAfterHost,
     consul,
+    leavesOnTerminate: true,
+    ...(namesDiffer && { consulName: ({ id, name }) => (isNamedAfterHost ? id : name) }),
     ...(withoutLaunchHook && { ...withoutLaunchHook, defaultIneligible: false }),
   };
 }
