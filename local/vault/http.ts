@@ -62,6 +62,9 @@ async function carryOut(
   if (fault === "denied") throw new Refusal(403, "permission denied");
   if (fault === "sealed" || (model.isSealed && !/^sys\/(health|init)$/.test(bare)))
     throw new Refusal(503, "Vault is sealed");
+  // The model has one namespace under any name, but like a real server it has this path only at the root.
+  if (bare === "sys/health" && request.headers["x-vault-namespace"])
+    throw new Refusal(404, "unsupported path");
   const operation = operationOf(request.method, url.searchParams);
   const wrapSeconds = wrapSecondsOf(request);
   const { route, params = [] } = findRoute(ROUTES, bare) ?? {};

@@ -6,6 +6,7 @@ import { NodeId } from "../../../core/contracts/ids.ts";
 import { vaultBarrierKey } from "../../../lambdas/rotate-tokens/kinds/cluster-keys.ts";
 import { RealClock } from "../../../local/clock.ts";
 import {
+  asRoot,
   call,
   mint,
   sessionOf,
@@ -154,6 +155,15 @@ export function vaultAccessContract(server: () => VaultServer): void {
       await expect(pingVault(vaultOf(server(), login).session)).resolves.toBeUndefined();
     });
 
+    test("a ping works in a namespace, which has no sys/health", async () => {
+      // The model refuses this call, and accepts any namespace.
+      await asRoot(server(), "POST", "sys/namespaces/team");
+      const { session } = vaultOf(server(), "drover", { namespace: "team" });
+      const health = session.as(undefined).send({ method: "GET", path: "/v1/sys/health" });
+      await expect(health).rejects.toMatchObject({ kind: "invalid" });
+      await expect(pingVault(session)).resolves.toBeUndefined();
+    });
+
     test("a sealed server is unavailable", async () => {
       const { vault, session } = vaultOf(server());
       await session.token();
@@ -162,6 +172,8 @@ export function vaultAccessContract(server: () => VaultServer): void {
       await expect(vault.revokeToken(NODE, "never-was")).rejects.toMatchObject(unavailable);
       await expect(vaultOf(server()).session.token()).rejects.toMatchObject(unavailable);
       await expect(pingVault(session)).rejects.toMatchObject(unavailable);
+      const inNamespace = vaultOf(server(), "drover", { namespace: "team" }).session;
+      await expect(pingVault(inNamespace)).rejects.toMatchObject(unavailable);
       expect((await call(server(), "GET", "sys/health")).status).toBe(503);
     });
   });

@@ -74,13 +74,17 @@ export interface VaultServer {
 export function vaultOf(
   server: VaultServer,
   who: keyof VaultServer["users"] | LoginMethod = "drover",
-  options: { readonly role?: string; readonly mount?: string } = {},
+  {
+    namespace,
+    ...options
+  }: { readonly role?: string; readonly mount?: string; readonly namespace?: string } = {},
 ) {
   const login =
     typeof who === "string" ? appRoleLogin({ credentials: async () => server.users[who] }) : who;
   const session = createVaultSession({
     address: server.address,
     login,
+    ...(namespace && { namespace }),
     clock: new RealClock(),
     retry: { retries: 0 },
   });
