@@ -67,7 +67,7 @@ export function causesOf(view: GroupView): FoundCause[] {
       finding: "group-blocked",
       code: denial.action,
       title: `AWS denies ${denial.action} for ${name}`,
-      why: `AWS has denied ${denial.action} to the function ${denial.caller} since ${formatTime(denial.since)}, which holds up its work on ${name}. Allow the action in the function's role, its permissions boundary and your service control policies. For the steps:`,
+      why: `AWS has denied ${denial.action} to the function ${denial.caller} since ${formatTime(denial.since)}, which holds up its work on ${name}. Allow the action in the policy that denies it, which may be the function's role, its permissions boundary, a service control policy or an endpoint policy. For the steps:`,
       command: "drover docs alarms aws-refused",
     },
   ];
