@@ -44,6 +44,12 @@ it.each([
   ]);
 });
 
+it("a snapshot has the configuration's tags", async () => {
+  const { world, taken } = await start({ config: { tags: { team: "platform" } } });
+  await world.ended(replace(world));
+  expect(taken()[0].Tags).toContainEqual({ Key: "team", Value: "platform" });
+});
+
 it("a replacement is done although its snapshot takes two hours", async () => {
   const { world, ec2, taken } = await start();
   ec2.snapshots.takesSeconds = 7_200;

@@ -6,6 +6,7 @@ import {
 } from "../../../core/clients/aws/final-snapshots.ts";
 import { InstanceId, NodeId } from "../../../core/contracts/ids.ts";
 import { createPrivateAddresses } from "../../../lambdas/rotate-tokens/kinds/consul-agent-tokens.ts";
+import { AwsError } from "../../../local/aws/context.ts";
 import { at, instanceId, startFaceWorld, WAYS } from "../../helpers/aws.ts";
 
 const NODE = instanceId(1);
@@ -236,12 +237,37 @@ it("an instance is found where EC2 says, and what is none, or has gone, nowhere"
 describe("final snapshots", () => {
   it("are created, found and deleted over HTTP", async () => {
     const { ec2, clock } = await startWorld();
-    const [port, expiring] = [createFinalSnapshots(ec2, "a"), createExpiringSnapshots(ec2, "a")];
+    const [port, expiring] = [
+      createFinalSnapshots(ec2, { name: "a" }),
+      createExpiringSnapshots(ec2, "a"),
+    ];
     const [{ id }] = await port.create(NODE, "key", at(500));
     await clock.advance(100);
     expect(await port.find("key")).toEqual([{ id, state: "completed", expiresAt: at(500) }]);
     expect(await port.find("other")).toEqual([]);
     expect([await expiring.delete(id), await expiring.delete(id)]).toEqual([true, false]);
+  });
+
+  it.each([
+    ["get the configuration's tags", undefined, ["team"]],
+    ["go without those tags if AWS denies them", "UnauthorizedOperation", []],
+    ["go without those tags if a tag policy rejects them", "TagPolicyViolation", []],
+  ])("%s", async (_, refusal, keys) => {
+    const { ec2, model, clock } = await startWorld();
+    if (refusal) model.faults.fail("ec2:CreateSnapshots", new AwsError(refusal, "no"), 1);
+    const port = createFinalSnapshots(ec2, { name: "a", tags: { team: "platform" } });
+    await port.create(NODE, "key", at(500));
+    await clock.advance(100);
+    expect(await port.find("key")).toMatchObject([{ state: "completed", expiresAt: at(500) }]);
+    const [{ Tags }] = model.ec2.snapshots.of(NODE);
+    expect(Tags.map(({ Key }) => Key).filter((key) => !key.startsWith("drover:"))).toEqual(keys);
+  });
+
+  it("are not requested twice after a denial, if the configuration has no tags", async () => {
+    const { ec2, model } = await startWorld();
+    model.faults.deny("ec2:CreateSnapshots", 1);
+    const port = createFinalSnapshots(ec2, { name: "a" });
+    await expect(port.create(NODE, "key", at(500))).rejects.toMatchObject({ kind: "denied" });
   });
 
   it("leave out the data volumes that outlive the instance", async () => {
@@ -254,7 +280,7 @@ describe("final snapshots", () => {
     const send = vi.fn(async () => ({
       Reservations: [{ Instances: [{ RootDeviceName: "root", BlockDeviceMappings }] }],
     }));
-    await createFinalSnapshots({ send }, "a").create(NODE, "key", at(0));
+    await createFinalSnapshots({ send }, { name: "a" }).create(NODE, "key", at(0));
     expect(send.mock.lastCall[0].input.InstanceSpecification.ExcludeDataVolumeIds).toEqual(["csi"]);
   });
 });
