@@ -75,6 +75,8 @@ export type Fields = Readonly<Record<string, string>>;
 export interface Secrets {
   /** @returns undefined when there is no such secret. */
   read(name: string): Promise<Fields | undefined>;
+  /** Reads a secret and discards its value, so that AWS counts the secret as used. */
+  touch(name: string): Promise<"present" | "scheduled for deletion" | "missing">;
   /** Creates a secret. An existing secret is left unchanged. */
   create(name: string, value: Fields): Promise<void>;
   /** Replaces the value of a secret. */

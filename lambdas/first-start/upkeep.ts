@@ -4,6 +4,7 @@ import { redact } from "../../core/contracts/util/text.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { PortError } from "../../core/engine/ports/index.ts";
 import type { FirstStartPorts, Part, Settings, Start, VaultServer } from "./ports.ts";
+import { checkRareSecrets } from "./rare-secrets.ts";
 import unrecorded from "./unrecorded.json" with { type: "json" };
 
 /*
@@ -56,6 +57,7 @@ export async function keepUpToDate(
       differences.push({ name: title, state: "failed", reason: redact(reason) });
     }
   }
+  differences.push(...(await checkRareSecrets(pass)));
   journalNewDifferences(differences, record.differences, pass);
   await furtherUpkeep(pass);
   // `drover history --follow` ends when it sees the journal line of the wait. Clearing `waiting` writes that line again

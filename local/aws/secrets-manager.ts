@@ -3,6 +3,7 @@ import {
   DescribeSecretCommand,
   GetSecretValueCommand,
   PutSecretValueCommand,
+  type Tag,
   UpdateSecretVersionStageCommand,
 } from "@aws-sdk/client-secrets-manager";
 import { Listeners } from "../listeners.ts";
@@ -189,6 +190,7 @@ export interface Secret {
   readonly name: string;
   readonly arn: string;
   readonly versions: SecretVersion[];
+  tags?: readonly Tag[] | undefined;
   /** Set while it is scheduled for deletion. */
   deletedAt?: Date | undefined;
 }
@@ -212,7 +214,10 @@ function invalid(message: string): AwsError {
 }
 
 /** Secrets Manager, text secrets. */
-export function secretsManagerApi({ secrets }: { readonly secrets: SecretsManagerModel }): Api {
+export function secretsManagerApi({
+  secrets,
+  faults,
+}: Pick<AwsContext, "faults"> & { readonly secrets: SecretsManagerModel }): Api {
   const head = (id: string) => {
     const { arn, name } = secrets.secret(id);
     return { ARN: arn, Name: name };
@@ -220,9 +225,11 @@ export function secretsManagerApi({ secrets }: { readonly secrets: SecretsManage
   return {
     name: "secretsmanager",
     operations: [
-      operation(CreateSecretCommand, ({ Name, SecretString, ClientRequestToken }) => {
-        const { arn, versions } = secrets.create(Name, SecretString, ClientRequestToken);
-        return { ARN: arn, Name, VersionId: versions[0]?.id };
+      operation(CreateSecretCommand, ({ Name, SecretString, ClientRequestToken, Tags }) => {
+        if (Tags) faults.check("secretsmanager:TagResource");
+        const secret = secrets.create(Name, SecretString, ClientRequestToken);
+        secret.tags = Tags;
+        return { ARN: secret.arn, Name, VersionId: secret.versions[0]?.id };
       }),
       operation(
         GetSecretValueCommand,

@@ -61,13 +61,18 @@ export function secretError(id: string, action: string, cause: unknown): PortErr
     const text = `${action}: there is no secret ${id}, or no such version or value of it: create it, or correct its name in the configuration`;
     return new PortError(SYSTEM, "invalid", text, { cause });
   }
-  if (isNamed(cause, "InvalidRequestException") && /(for deletion|was deleted)/.test(`${cause}`)) {
+  if (isScheduledForDeletion(cause)) {
     const text = `secret ${id} is scheduled for deletion: ${deletedSecretFix(id)}`;
     return new PortError(SYSTEM, "invalid", text, { cause });
   }
   const error = toRedactedPortError(SYSTEM, action, cause);
   const text = `secret ${id}: ${error.message}`;
   return new PortError(SYSTEM, error.kind, text, { cause: error.cause });
+}
+
+/** Whether an error of the SDK says that the secret is scheduled for deletion. */
+export function isScheduledForDeletion(error: unknown): boolean {
+  return isNamed(error, "InvalidRequestException") && /(for deletion|was deleted)/.test(`${error}`);
 }
 
 /** The advice for a secret that is scheduled for deletion. For up to 30 days it can be neither read nor created again. */

@@ -6,12 +6,14 @@ import { LineItem, WorkItem } from "./table.ts";
 /** The item with the state of a cluster's first start. Its partition holds the journal, too. */
 export const FIRST_START_ITEM = { pk: "first-start", sk: "record" } as const;
 
-/** A policy, role or similar object that differs from what Drover would write. */
+/** A policy, role, secret or similar object that differs from what Drover would write. */
 const Difference = z.object({
   name: z.string(),
-  /** `outdated`: edited, and Drover's own version has changed since. `failed`: a server could not be used. */
+  /** `outdated`: edited, and Drover's own version has changed since. `failed`: a server or a secret could not be used. */
   state: z.enum(["edited", "deleted", "outdated", "failed"]),
   reason: z.string(),
+  /** The repair, if it is not the usual one for the state. */
+  fix: z.string().optional(),
 });
 export type Difference = z.output<typeof Difference>;
 

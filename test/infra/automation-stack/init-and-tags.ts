@@ -1,9 +1,13 @@
 import { expect, it } from "vitest";
 import { parse } from "yaml";
 import { describe } from "../../../cli/init/new-cluster.ts";
+import { createFinalSnapshots } from "../../../core/clients/aws/final-snapshots.ts";
 import { parseWritten } from "../../../core/contracts/config/index.ts";
 import { archivesOf } from "../../../infra/machines/software.ts";
-import { EXAMPLES, ISOLATED, withResources } from "./examples.ts";
+import { NewModels } from "../../../local/new-servers.ts";
+import { FirstStart } from "../../helpers/first-start.ts";
+import { decide } from "../../security/iam.ts";
+import { EXAMPLES, ISOLATED, rolesOf, withResources } from "./examples.ts";
 import { synthesize } from "./sample-stack.ts";
 
 const account = "111122223333";
@@ -75,6 +79,95 @@ it("the owner's tags are wherever Drover's is: also on instances, their disks an
     .ofType("SSM::Parameter")
     .find(({ Properties }) => Properties.Name.endsWith("/ebs-controller"));
   expect(job.Properties.Value).toContain('"tags":",cost center=4711"');
+});
+
+it("the stack Network has the owner's tags, for the CDK's function and role that can't have their own", () => {
+  const untagged = [...blue.ofType("Lambda::Function"), ...blue.ofType("IAM::Role")].filter(
+    ({ Properties }) => !Properties.Tags,
+  );
+  expect(untagged.map(({ stack }) => stack)).toEqual(["Network", "Network"]);
+  // CloudFormation would pass a stack's tags on to Image Builder's recipes, and so replace them.
+  const tagged = blue.assembly.stacks.filter(({ tags }) => Object.keys(tags).length > 0);
+  expect(tagged.map(({ id, tags }) => [id, tags])).toEqual([["Network", more.tags]]);
+});
+
+/** Like the example for required tags in the guide of AWS Organizations. */
+const requireTag = (key: string, Action: string, Resource = "*") => [
+  { Effect: "Deny", Action, Resource, Condition: { Null: { [`aws:RequestTag/${key}`]: "true" } } },
+];
+const requestTags = (tags = []) =>
+  Object.fromEntries(tags.map(({ Key, Value }) => [`aws:RequestTag/${Key}`, Value]));
+const roleOf = (title: string) => rolesOf(blue).find((role) => role.title.startsWith(title));
+
+/** Throws as the SDK does, unless IAM allows the request. */
+async function authorize(...request: Parameters<typeof decide>): Promise<void> {
+  if ((await decide(...request)) === "allowed") return;
+  throw Object.assign(new Error(`not authorized: ${request[1]}`), { name: "AccessDenied" });
+}
+
+const POLICIES = [
+  ["cost center", "allows"],
+  ["project", "denies"],
+];
+
+it.each(POLICIES)(
+  "under a policy that requires the tag %j, IAM %s the first start",
+  async (key, answer) => {
+    const role = roleOf("Automation/FirstStart");
+    const organization = requireTag(key, "secretsmanager:CreateSecret");
+    const servers = new NewModels();
+    const withSecret = (name: string) => ({
+      ...servers.config[name],
+      tokenSecret: config[name].tokenSecret,
+    });
+    const start = new FirstStart(servers, {
+      more: {
+        name: config.name,
+        tags: config.tags,
+        nomad: withSecret("nomad"),
+        consul: withSecret("consul"),
+      },
+      async around(carryOut, [command] = [], name) {
+        if (name !== "CreateSecretCommand") return carryOut();
+        const { Name, Tags } = command.input;
+        for (const action of ["CreateSecret", ...(Tags ? ["TagResource"] : [])]) {
+          for (const suffix of ["", "-AbCdEf"]) {
+            const arn = `arn:aws:secretsmanager:${config.region}:${account}:secret:${Name}${suffix}`;
+            await authorize(role, `secretsmanager:${action}`, arn, requestTags(Tags), organization);
+          }
+        }
+        return carryOut();
+      },
+    });
+    if (answer === "allows") await expect(start.complete()).resolves.toBeUndefined();
+    else await expect(start.complete(1)).rejects.toThrow("secretsmanager:CreateSecret was denied");
+  },
+);
+
+it.each(POLICIES)(
+  "under a policy that requires the tag %j, IAM %s a final snapshot",
+  async (key, answer) => {
+    const organization = requireTag(key, "ec2:CreateSnapshots", "arn:aws:ec2:*::snapshot/*");
+    const arn = `arn:aws:ec2:${config.region}::snapshot/snap-0123456789abcdef0`;
+    for (const role of ["Automation/DrainClient", "Automation/DrainServer"].map(roleOf)) {
+      async function send({ input: { TagSpecifications } }) {
+        if (!TagSpecifications) return {};
+        const tags = requestTags(TagSpecifications[0].Tags);
+        await authorize(role, "ec2:CreateSnapshots", arn, tags, organization);
+        const onCreation = { ...tags, "ec2:CreateAction": "CreateSnapshots" };
+        await authorize(role, "ec2:CreateTags", arn, onCreation, organization);
+        return { Snapshots: [{ SnapshotId: "snap-0123456789abcdef0" }] };
+      }
+      const created = createFinalSnapshots({ send }, config).create("i-0123456789abcdef0", "key");
+      if (answer === "allows") await expect(created).resolves.toHaveLength(1);
+      else await expect(created).rejects.toThrow("ec2:CreateSnapshots was denied");
+    }
+  },
+);
+
+it("first-start may tag no secret if the file has no tags", () => {
+  const statements = rolesOf(EXAMPLES.production).flatMap(({ allowing }) => allowing);
+  expect(JSON.stringify(statements)).not.toContain("secretsmanager:TagResource");
 });
 
 it.each([
