@@ -1,4 +1,5 @@
 import {
+  DescribeDhcpOptionsCommand,
   DescribeNetworkInterfacesCommand,
   DescribeRouteTablesCommand,
   DescribeSubnetsCommand,
@@ -9,9 +10,12 @@ import { GROUP_TAG } from "../auto-scaling/group.ts";
 import type { AwsModel } from "../model.ts";
 import { type Operation, operation } from "../operations.ts";
 import { applyFilters } from "./filters.ts";
+import type { VpcSettings } from "./model.ts";
 
 /** The account's one VPC. */
 export const VPC = { id: "vpc-00000000", cidr: "10.0.0.0/16" } as const;
+
+const DHCP_OPTIONS = "dopt-00000000";
 
 /** The security group of Nomad's, Consul's and Vault's servers. */
 const SERVERS_GROUP = "sg-00000000";
@@ -38,18 +42,20 @@ export function networkOperations({ region, account, ec2 }: AwsModel): readonly 
     zone: `${region}${letter}`,
     index,
   }));
-  const subnets = [
+  const subnets = () => [
     ...own,
+    ...(ec2.vpc.localZone ? [{ id: idOf(9), zone: ec2.vpc.localZone, index: 9 }] : []),
     { id: ISOLATED_SUBNET, zone: `${region}a`, index: 14 },
     { id: PUBLIC_SUBNET, zone: `${region}a`, index: 15 },
   ];
-  const described = subnets.map(({ id, zone, index }) => ({
-    SubnetId: id,
-    VpcId: VPC.id,
-    AvailabilityZone: zone,
-    CidrBlock: `10.0.${index * 16}.0/20`,
-    OwnerId: account,
-  }));
+  const described = () =>
+    subnets().map(({ id, zone, index }) => ({
+      SubnetId: id,
+      VpcId: VPC.id,
+      AvailabilityZone: zone,
+      CidrBlock: `10.0.${index * 16}.0/20`,
+      OwnerId: ec2.vpc.owner ?? account,
+    }));
   const route = (target: object) => [{ DestinationCidrBlock: "0.0.0.0/0", ...target }];
   const association = (SubnetId: string) => ({ Main: false, SubnetId });
   const nat = { NatGatewayId: "nat-00000000" };
@@ -59,14 +65,30 @@ export function networkOperations({ region, account, ec2 }: AwsModel): readonly 
     "nat-for-some-ranges": [{ DestinationCidrBlock: "198.51.100.0/24", ...nat }],
     internet,
   };
+  const mainTable = () => ({
+    Associations: [{ Main: true }],
+    Routes: typeof ec2.mainRoute === "string" ? mainRoutes[ec2.mainRoute] : ec2.mainRoute,
+  });
   // Subnets without an association of their own use the main table.
   const tables = () =>
     [
-      { Associations: [{ Main: true }], Routes: mainRoutes[ec2.mainRoute] },
+      mainTable(),
       { Associations: [association(ISOLATED_SUBNET)], Routes: [] },
       { Associations: [association(PUBLIC_SUBNET)], Routes: internet },
     ].map((table) => ({ VpcId: VPC.id, ...table }));
-  const gateway = { VpcId: VPC.id, ServiceName: `com.amazonaws.${region}.dynamodb` };
+  const endpoints = () =>
+    (ec2.vpc.endpoints ?? ["dynamodb"]).map((service) => ({
+      VpcId: VPC.id,
+      ServiceName: `com.amazonaws.${region}.${service}`,
+    }));
+  const vpc = ({ primaryRange = VPC.cidr }: VpcSettings) => ({
+    VpcId: VPC.id,
+    CidrBlock: primaryRange,
+    CidrBlockAssociationSet: [...new Set([primaryRange, VPC.cidr])].map((CidrBlock) => ({
+      CidrBlock,
+    })),
+    DhcpOptionsId: DHCP_OPTIONS,
+  });
   const ofVpc = { "vpc-id": () => VPC.id };
   // The model's own servers listen on this machine. Each Auto Scaling group has a security group.
   const interfaces = () => [
@@ -78,10 +100,15 @@ export function networkOperations({ region, account, ec2 }: AwsModel): readonly 
   ];
   return [
     operation(DescribeVpcsCommand, ({ Filters }) => ({
-      Vpcs: applyFilters([{ VpcId: VPC.id, CidrBlock: VPC.cidr }], Filters, ofVpc),
+      Vpcs: applyFilters([vpc(ec2.vpc)], Filters, ofVpc),
     })),
+    operation(DescribeDhcpOptionsCommand, () => {
+      const Values = (ec2.vpc.dnsServers ?? ["AmazonProvidedDNS"]).map((Value) => ({ Value }));
+      const DhcpConfigurations = [{ Key: "domain-name-servers", Values }];
+      return { DhcpOptions: [{ DhcpOptionsId: DHCP_OPTIONS, DhcpConfigurations }] };
+    }),
     operation(DescribeSubnetsCommand, ({ Filters }) => ({
-      Subnets: applyFilters(described, Filters, {
+      Subnets: applyFilters(described(), Filters, {
         ...ofVpc,
         "subnet-id": ({ SubnetId }) => SubnetId,
         "default-for-az": () => String(ec2.mainRoute === "internet"),
@@ -94,7 +121,7 @@ export function networkOperations({ region, account, ec2 }: AwsModel): readonly 
       }),
     })),
     operation(DescribeVpcEndpointsCommand, ({ Filters }) => ({
-      VpcEndpoints: applyFilters([gateway], Filters, ofVpc),
+      VpcEndpoints: applyFilters(endpoints(), Filters, ofVpc),
     })),
     operation(DescribeRouteTablesCommand, ({ Filters }) => ({
       RouteTables: applyFilters(tables(), Filters, ofVpc),
