@@ -135,6 +135,7 @@ describe("the small example, as people change it,", () => {
       /one zone holds most of the 3 servers/,
     ],
     ["nat: one", "cidr: 172.17.0.0/16", /Docker's bridge/],
+    ["nat: one", "cidr: 172.32.0.0/16", /is not a private range/],
     [
       "  pools:",
       `  pools:

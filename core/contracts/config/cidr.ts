@@ -8,6 +8,11 @@ export function vpcRangeOf(cidr: string): string {
   return align(cidr, Math.ceil);
 }
 
+/** The address before the slash of an IPv4 range. */
+export function firstAddressOf(cidr: string): string {
+  return cidr.replace(/\/.*/, "");
+}
+
 /** Whether an IPv4 address lies in a range. */
 export function isInRange(address: string, cidr: string): boolean {
   return enclosingRange(`${address}/${cidr.split("/")[1]}`) === enclosingRange(cidr);

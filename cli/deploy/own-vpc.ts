@@ -1,0 +1,85 @@
+import { DescribeDhcpOptionsCommand, EC2Client, type Subnet } from "@aws-sdk/client-ec2";
+import { firstAddressOf, isInRange } from "../../core/contracts/config/cidr.ts";
+import { zoneName } from "../../core/contracts/config/cluster.ts";
+import { BASIC_ENDPOINTS, type Config, endpointsOf } from "../../core/contracts/config/index.ts";
+import { rangeWarnings } from "../../infra/config-warnings.ts";
+import { openClient } from "../../views/sources/aws.ts";
+import { type Result, wrong } from "../doctor/finding.ts";
+import { checkRoute, checkZone, noSuchSubnet } from "../doctor/network.ts";
+import {
+  classifySubnetRoute,
+  findMissingEndpoints,
+  readRouteTables,
+  readSubnets,
+  readVpc,
+} from "../vpc.ts";
+import { attempt, type Obstacle } from "./attempt.ts";
+
+/**
+ * Finds what would keep a new cluster from starting in an existing VPC. Only a certain failure is fatal: the route tables don't
+ * show what lies behind a transit gateway or an appliance. A check whose request fails is skipped.
+ */
+export async function checkOwnVpc(config: Config): Promise<Obstacle[]> {
+  const { vpc, region, account, name } = config;
+  if (!vpc) return [];
+  const client = openClient(EC2Client, { region });
+  const filter = { Name: "subnet-id", Values: vpc.privateSubnetIds };
+  const [subnets, tables, missing, dnsWarnings] = await Promise.all([
+    attempt((options) => readSubnets(client, filter, options)),
+    attempt((options) => readRouteTables(client, vpc.id, options)),
+    attempt((options) => findMissingEndpoints(client, vpc.id, endpointsOf(config), options)),
+    checkDnsServers(client, vpc.id, name),
+  ]);
+  const ofSubnets = vpc.privateSubnetIds.flatMap((id) => {
+    if (!subnets) return [];
+    const subnet = subnets.find(({ SubnetId }) => SubnetId === id);
+    if (subnet?.VpcId !== vpc.id) return toObstacles(noSuchSubnet(id, vpc), true);
+    const unusable = checkOwner(subnet, account) ?? checkRange(subnet, vpc.cidr);
+    if (unusable) return toObstacles(unusable, true);
+    const ofZone = toObstacles(checkZone(subnet, vpc), false);
+    if (!tables || !missing) return ofZone;
+    const route = classifySubnetRoute(subnet, tables);
+    const isCutOff = route === "public" && missing.some((api) => BASIC_ENDPOINTS.includes(api));
+    return [...ofZone, ...toObstacles(checkRoute(id, route, missing, { vpc, region }), isCutOff)];
+  });
+  const warnings = [...rangeWarnings("vpc.cidr", vpc.cidr), ...dnsWarnings];
+  return [...ofSubnets, ...warnings.map((text) => ({ text, isFatal: false }))];
+}
+
+/** A result without a fix is no obstacle. */
+function toObstacles(result: Result | undefined, isFatal: boolean): Obstacle[] {
+  return result?.fix ? [{ text: `${result.text}:\n  ${result.fix}`, isFatal }] : [];
+}
+
+/** Cloud Map's private zone fails in a shared VPC (aws/copilot-cli#3140), after Foundation has created the keys that it retains. */
+function checkOwner({ SubnetId, OwnerId }: Subnet, account: string): Result | undefined {
+  if (!OwnerId || OwnerId === account) return undefined;
+  return wrong(
+    `${SubnetId} is shared by account ${OwnerId}, and the servers' private zone needs a VPC of account ${account}`,
+    "name a VPC of this account, or replace vpc by cluster.network",
+  );
+}
+
+function checkRange({ SubnetId, CidrBlock }: Subnet, cidr: string): Result | undefined {
+  if (!CidrBlock || isInRange(firstAddressOf(CidrBlock), cidr)) return undefined;
+  return wrong(
+    `${SubnetId} (${CidrBlock}) is outside vpc.cidr (${cidr}), so the security groups would keep the functions from the servers`,
+    "set vpc.cidr to a range that has all subnets",
+  );
+}
+
+/** Only a warning, since the company's DNS servers may forward the zone. */
+async function checkDnsServers(client: EC2Client, vpc: string, name: string): Promise<string[]> {
+  const sets = await attempt(async (options) => {
+    const { DhcpOptionsId = "default" } = (await readVpc(client, vpc, options)) ?? {};
+    const command = new DescribeDhcpOptionsCommand({ DhcpOptionsIds: [DhcpOptionsId] });
+    return (await client.send(command, options)).DhcpOptions;
+  });
+  const { Values = [] } =
+    sets?.[0]?.DhcpConfigurations?.find(({ Key }) => Key === "domain-name-servers") ?? {};
+  const own = Values.map(({ Value }) => Value).filter((each) => each !== "AmazonProvidedDNS");
+  if (own.length === 0) return [];
+  return [
+    `${vpc} has its own DNS servers (${own.join(", ")}). They have to forward ${zoneName(name)} to the VPC's resolver, or neither Drover nor the jobs find the servers`,
+  ];
+}
