@@ -85,13 +85,13 @@ export async function startRealNomad(options: {
       [];
     const nodeIds: string[] = [];
     const start = async (index: number, identity: Identity, imdsAddress: string) => {
-      const { name = `client-${index}`, client, consul } = identity;
+      const { name = `client-${index}`, client, consul, hasVault = true } = identity;
       const agent = await startClientAgent(
         options.bin,
         directory,
         name,
         server,
-        { imdsAddress, vaultAddress: vault.address, consul },
+        { imdsAddress, vaultAddress: hasVault ? vault.address : undefined, consul },
         {
           state_dir: join(states, `${index}`),
           ...client,
@@ -279,7 +279,7 @@ async function startClientAgent(
     imdsAddress,
     vaultAddress,
     consul,
-  }: Record<"imdsAddress" | "vaultAddress", string> & Pick<Identity, "consul">,
+  }: { imdsAddress: string; vaultAddress: string | undefined } & Pick<Identity, "consul">,
   more: Identity["client"] = {},
 ): Promise<Agent> {
   const firstPort = 20_000 + 100 * (portRange++ % PORT_RANGES);
@@ -302,7 +302,7 @@ async function startClientAgent(
     },
     // Without this, an agent ignores `drain_on_shutdown`.
     leave_on_interrupt: "drain_on_shutdown" in more,
-    vault: { enabled: true, address: vaultAddress },
+    ...(vaultAddress && { vault: { enabled: true, address: vaultAddress } }),
     ...(consul && { consul: { ...consul, auto_advertise: false, client_auto_join: false } }),
     plugin: [{ raw_exec: [{ config: [{ enabled: true }] }] }],
   };
@@ -437,6 +437,8 @@ interface Identity {
   readonly name?: string;
   /** Its Consul agent. @default it has none */
   readonly consul?: { readonly address: string; readonly token: string } | undefined;
+  /** Whether its agent has a `vault` block. @default true */
+  readonly hasVault?: boolean;
   /** More for the `client` block of its agent. */
   readonly client?: { readonly meta?: object; readonly [setting: string]: unknown };
 }

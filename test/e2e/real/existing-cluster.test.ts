@@ -55,6 +55,7 @@ beforeAll(async () => {
       instanceId,
       zone: aws.ec2.get(instanceId).zone,
       name: hostOf(instanceId),
+      hasVault: false,
       client: {
         node_pool: nodePool,
         ...(instanceId === WITH_DATA && { host_volume: [{ data: [{ path: folder }] }] }),
