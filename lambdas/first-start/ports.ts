@@ -32,6 +32,8 @@ export interface Part {
    * value. @default the part only has to exist
    */
   readonly wanted?: Settings;
+  /** Older values of `wanted` with which Drover works too. They count as Drover's own, and an edit of them is not outdated. */
+  readonly sufficient?: Settings | undefined;
   /** Whether the part is created again when somebody has deleted it. @default only during a set-up */
   readonly isRequired?: boolean;
   /** Replaces the values that point at the deployment itself, such as its CA. A snapshot can have a former deployment's. */

@@ -120,7 +120,7 @@ export async function apply(
   pass: Start,
   recreate = part.isRequired,
 ): Promise<readonly Difference[]> {
-  const { name, wanted = {} } = part;
+  const { name, wanted = {}, sufficient = {} } = part;
   const known = pass.record.written?.[name] ?? UNRECORDED[name];
   const stored = (await part.read()) || undefined;
   const found = stored && part.repoint && mayBeInherited(pass) ? part.repoint(stored) : stored;
@@ -141,12 +141,15 @@ export async function apply(
   }
   // Drover does not adopt an existing part of the same name that someone else created with other values.
   if (known || edited.length === 0) {
-    const written = { ...pass.record.written, [name]: withValues(known, ours) };
+    const written = {
+      ...pass.record.written,
+      [name]: withValues(withValues(known, edited.length > 0 ? {} : sufficient), ours),
+    };
     pass.record = { ...pass.record, written };
   }
   if (edited.length === 0) return [];
   const text = `${name} was edited (${edited.join(", ")})`;
-  return edited.every((field) => isOurs(wanted[field], known?.[field]))
+  return edited.every((field) => isOurs(sufficient[field] ?? wanted[field], known?.[field]))
     ? [{ name, state: "edited", reason: `${text}: Drover keeps the edit` }]
     : [
         {
