@@ -290,9 +290,9 @@ it.each([
   "a crash of a task with the lifecycle %j leaves %s replica unproven",
   async (lifecycle, unproven) => {
     const { nomad, row } = clusterIn(["a"], undefined, (path, answer) => {
-      const lifecycles = `"TaskLifecycles":${JSON.stringify({ [taskName(0)]: lifecycle })},$&`;
+      const lifecycles = JSON.stringify({ [taskName(0)]: lifecycle });
       return path.startsWith("/v1/allocations")
-        ? { ...answer, body: answer.body.replace('"Shared"', lifecycles) }
+        ? { ...answer, body: answer.body.replace(/(?<="TaskLifecycles":)\{.*?\}/, lifecycles) }
         : answer;
     });
     nomad.registerJob({ id: "shop", crash: { afterSeconds: 60 } });
