@@ -27,3 +27,13 @@ it.each([
   for (const part of [CAUSE, ADVICE, END]) expect(reason).toContain(part);
   expect(reason.length).toBeLessThanOrEqual(1_500);
 });
+
+it("reasons that share a message each keep their advice", async () => {
+  const world = new Notifying();
+  const why = [CAUSE, `blocked: ${names(300).join(", ")}`, ADVICE].join("; ");
+  for (const run of ["ROLL-1", "ROLL-2", "ROLL-3"])
+    world.tell("Run", { run, runbook: "Roll Group", outcome: "stopped", why });
+  await world.clock.advance(120);
+  const lines = [...world.slack.messages.values()].flatMap((message) => message.lines);
+  expect(lines.filter((line) => line.includes(ADVICE))).toHaveLength(3);
+});

@@ -71,7 +71,7 @@ describe("what others have written", () => {
   it.each([
     [1, 1_200],
     [2, 1_200],
-    [5, 601],
+    [5, 599],
   ])("of %i findings has up to %i characters each", async (count, length) => {
     const world = new Notifying();
     const reasons = Array.from({ length: count }, (_, at) =>
@@ -82,8 +82,11 @@ describe("what others have written", () => {
     await world.clock.advance(180);
     const [message] = world.slack.messages.values();
     const lines = message?.lines.slice(1, 1 + count);
+    const half = (length - 1) / 2;
     expect(lines?.toSorted()).toEqual(
-      reasons.map((why) => (length < why.length ? `${why.slice(0, length - 1)}…` : why)),
+      reasons.map((why) =>
+        length < why.length ? `${why.slice(0, half)}…${why.slice(-half)}` : why,
+      ),
     );
   });
 
