@@ -1,5 +1,4 @@
 import type { InstanceId, NodeId } from "../contracts/ids.ts";
-import { orUnread } from "./failed-calls.ts";
 import {
   type HostIndex,
   indexHosts,
@@ -50,17 +49,17 @@ export async function findAgentName(
 /**
  * Groups the names of agents by their instances. EC2 and the catalog are read only if some agent is not named after an instance.
  * @param members the instances whose host names count.
+ * @throws {PortError} if either can't be read, since the agents would then drop out of the breaker's count.
  */
 export async function groupAgentsByInstance(
-  caller: { readonly ports: Pick<Ports, "compute" | "consul" | "metrics"> },
+  { compute, consul }: Pick<Ports, "compute" | "consul">,
   names: readonly string[],
   members: readonly InstanceId[],
 ): Promise<Map<string | undefined, string[]>> {
-  const { compute, consul } = caller.ports;
   if (!consul || names.every(instanceNamed)) return Map.groupBy(names, instanceNamed);
-  const [instances, entries = []] = await Promise.all([
+  const [instances, entries] = await Promise.all([
     Promise.all(members.map((id) => compute.recentInstance(id))),
-    orUnread(caller, consul.entries()),
+    consul.entries(),
   ]);
   const hosts = indexHosts(instances.flatMap((each) => each ?? []));
   const metaOf = new Map(entries.map(({ name, meta }) => [name, meta]));

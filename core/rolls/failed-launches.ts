@@ -87,13 +87,14 @@ function rejectImage(roll: Roll): string | undefined {
 
 /** What a stopped roll adds to its outcome about the nodes that keep the suspected image, since Nomad still places jobs there. */
 export function describeSuspects(roll: Roll): string {
+  // Only patching is known to have changed nothing but the image.
+  const what = `the suspected ${roll.record.patch ? "image" : "image or launch template"}`;
   // An operator has to be able to stop a run during an outage.
   const suspects = orError(() => findSuspects(roll));
-  if (suspects instanceof PortError)
-    return "; the nodes with the suspected image could not be read";
+  if (suspects instanceof PortError) return `; the nodes with ${what} could not be read`;
   if (suspects.length === 0) return "";
   const more = suspects.length > MAX_NAMED ? `, and ${suspects.length - MAX_NAMED} more` : "";
-  return `; the suspected image is still on ${suspects.slice(0, MAX_NAMED).join(", ")}${more}`;
+  return `; ${what} is still on ${suspects.slice(0, MAX_NAMED).join(", ")}${more}`;
 }
 
 /** Includes the instances that have joined since the roll has stopped, such as the replacement of an evacuated node. */

@@ -1,5 +1,12 @@
 import { expect, it } from "vitest";
-import { isAgentMissing } from "../../core/cluster/consul-agents.ts";
+import { groupAgentsByInstance, isAgentMissing } from "../../core/cluster/consul-agents.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
+
+it("agents are not grouped without the catalog, whose metadata may name their instances", async () => {
+  const error = new PortError("consul", "unavailable", "no answer");
+  const ports = { compute: {}, consul: { entries: () => Promise.reject(error) } };
+  await expect(groupAgentsByInstance(ports, ["worker-1"], [])).rejects.toBe(error);
+});
 
 const LISTED = { datacenter: "dc1", agents: new Set(["web-1"]) };
 

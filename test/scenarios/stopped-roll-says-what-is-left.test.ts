@@ -37,7 +37,7 @@ it.each(
 });
 
 const suspectsIn = (why: string) =>
-  /suspected image is still on ([^;]*)/.exec(why)?.[1].split(", ") ?? [];
+  /suspected image(?: or launch template)? is still on ([^;]*)/.exec(why)?.[1].split(", ") ?? [];
 
 outsideGate(() => {
   it.each([
