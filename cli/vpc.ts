@@ -64,22 +64,24 @@ export async function findMissingEndpoints(
  */
 export type RouteKind = "public" | "private" | "partial" | "none";
 
-export function classifySubnetRoute(
-  { SubnetId }: Subnet,
-  tables: readonly RouteTable[],
-): RouteKind {
-  const associated = tables.find((table) =>
-    table.Associations?.some((each) => each.SubnetId === SubnetId),
-  );
-  const table = associated ?? tables.find((each) => each.Associations?.some(({ Main }) => Main));
-  const routes = table?.Routes?.filter(({ State }) => State !== "blackhole") ?? [];
+export function classifySubnetRoute(subnet: Subnet, tables: readonly RouteTable[]): RouteKind {
+  const routes = routesOf(subnet, tables);
   const route = routes.find((each) => each.DestinationCidrBlock === "0.0.0.0/0");
   if (!route) return routes.some(mayLeadToApis) ? "partial" : "none";
   return route.GatewayId?.startsWith("igw-") ? "public" : "private";
 }
 
+/** The working routes of the subnet's own table, or else of the VPC's main table. */
+export function routesOf({ SubnetId }: Subnet, tables: readonly RouteTable[]): Route[] {
+  const associated = tables.find((table) =>
+    table.Associations?.some((each) => each.SubnetId === SubnetId),
+  );
+  const table = associated ?? tables.find((each) => each.Associations?.some(({ Main }) => Main));
+  return table?.Routes?.filter(({ State }) => State !== "blackhole") ?? [];
+}
+
 /** A NAT gateway, an appliance, or the way to another VPC, which may have central endpoints. */
-function mayLeadToApis(route: Route): boolean {
+export function mayLeadToApis(route: Route): boolean {
   return Boolean(
     route.NatGatewayId ??
       route.NetworkInterfaceId ??

@@ -9,9 +9,11 @@ import { checkRoute, checkZone, noSuchSubnet } from "../doctor/network.ts";
 import {
   classifySubnetRoute,
   findMissingEndpoints,
+  mayLeadToApis,
   readRouteTables,
   readSubnets,
   readVpc,
+  routesOf,
 } from "../vpc.ts";
 import { attempt, type Obstacle } from "./attempt.ts";
 
@@ -39,7 +41,10 @@ export async function checkOwnVpc(config: Config): Promise<Obstacle[]> {
     const ofZone = toObstacles(checkZone(subnet, vpc), false);
     if (!tables || !missing) return ofZone;
     const route = classifySubnetRoute(subnet, tables);
-    const isCutOff = route === "public" && missing.some((api) => BASIC_ENDPOINTS.includes(api));
+    const isCutOff =
+      route === "public" &&
+      !routesOf(subnet, tables).some(mayLeadToApis) &&
+      missing.some((api) => BASIC_ENDPOINTS.includes(api));
     return [...ofZone, ...toObstacles(checkRoute(id, route, missing, { vpc, region }), isCutOff)];
   });
   const warnings = [...rangeWarnings("vpc.cidr", vpc.cidr), ...dnsWarnings];

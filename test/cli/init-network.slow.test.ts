@@ -43,6 +43,12 @@ describe("vpc.cidr", () => {
     expect((await init({}, ...FLAGS)).config.vpc.cidr).toBe(cidr);
   });
 
+  it("is the primary range if Nomad is on port 443, which the functions reach everywhere", async () => {
+    const { init } = await inVpc({ primaryRange });
+    const { config } = await init({}, "--yes", "--nomad", "https://nomad.shop.test");
+    expect(config.vpc.cidr).toBe(primaryRange);
+  });
+
   it("is the primary range if Nomad does not tell where its servers are", async () => {
     const { init } = await inVpc({ primaryRange, hosts: [] });
     const { config } = await init({ NOMAD_TOKEN: "00000000-0000-4000-8000-00000000dead" }, "--yes");
@@ -67,6 +73,20 @@ describe("a VPC without a default route", () => {
   it("that may have central endpoints gets a note, also if its own endpoints can't be read", async () => {
     const { init, cluster } = await inVpc({ routes: TRANSIT });
     cluster.aws.faults.deny("ec2:DescribeVpcEndpoints");
+    const { config, stdout } = await init({}, ...FLAGS);
+    expect(config.vpc.privateSubnetIds).toEqual(SUBNETS);
+    expect(stdout).toContain("Those have to include AWS's APIs");
+  });
+
+  it("is refused with a word about its endpoints if they can't be read", async () => {
+    const { run, cluster } = await inVpc({ routes: [], endpoints: BASIC_ENDPOINTS });
+    cluster.aws.faults.deny("ec2:DescribeVpcEndpoints");
+    expect((await run({}, ...FLAGS)).stderr).toMatch(/endpoints\s+could\s+not\s+be\s+read/);
+  });
+
+  it("that routes some ranges to a NAT gateway gets those subnets, even beside endpoints", async () => {
+    const routes = [{ DestinationCidrBlock: "52.0.0.0/8", NatGatewayId: "nat-00000001" }];
+    const { init } = await inVpc({ routes, endpoints: BASIC_ENDPOINTS });
     const { config, stdout } = await init({}, ...FLAGS);
     expect(config.vpc.privateSubnetIds).toEqual(SUBNETS);
     expect(stdout).toContain("Those have to include AWS's APIs");

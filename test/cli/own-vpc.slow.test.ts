@@ -102,6 +102,16 @@ describe("the first deployment", () => {
       { ...PUBLIC, endpoints: BASIC_ENDPOINTS },
       "has none for s3, kms",
     ],
+    [
+      "a public subnet that may have central endpoints",
+      {
+        routes: [
+          { DestinationCidrBlock: "0.0.0.0/0", GatewayId: "igw-00000001" },
+          ...CLOUD_WAN.routes,
+        ],
+      },
+      "is a public subnet",
+    ],
     ["a subnet without a visible way out", ISOLATED, "has no route to the internet"],
     ["central endpoints behind Cloud WAN", CLOUD_WAN, "routes only some ranges"],
     ["both halves of the internet routed to an appliance", APPLIANCE, "routes only some ranges"],

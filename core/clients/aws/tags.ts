@@ -23,7 +23,8 @@ export async function createTagged<Created>(
   } catch (refusal) {
     if (list.length === 0 || !(refusal instanceof PortError) || refusal.isOutage) throw refusal;
     return create([]).catch((error: unknown) => {
-      throw error instanceof PortError && error.kind === "denied" ? refusal : error;
+      const isDenied = error instanceof PortError && error.kind === "denied";
+      throw isDenied && refusal.kind === "denied" ? refusal : error;
     });
   }
 }
