@@ -199,3 +199,24 @@ describe("no sibling stays cordoned", () => {
     });
   });
 });
+
+it.each([
+  ["default", true],
+  ["build", false],
+])(
+  "an attached group that the file binds to no node pool, with its nodes in %s, is cordoned: %s",
+  async (nodePool, isCordoned) => {
+    const { world, nomad, clock, group, run } = await teamCluster({}, [CLIENTS, "other"]);
+    const others = [...world.groupOf("other").members.keys()].map((id) => world.nodeId(id));
+    for (const id of others) nomad.state.updateNode(nomad.node(id), { nodePool });
+    nomad.registerJob({ id: "web", count: 6, check: true, distinctHosts: true, nodePool: "all" });
+    await clock.advance(300);
+    let wasCordoned = false;
+    nomad.onChange(({ kind, node }) => {
+      wasCordoned ||= kind === "node" && others.includes(node.id) && !node.eligible;
+    });
+    group.launchTemplate.latest += 1;
+    const { outcome } = await run("Roll Group", { group: CLIENTS }, 2 * 3_600);
+    expect([outcome, wasCordoned]).toEqual(["done", isCordoned]);
+  },
+);
