@@ -71,10 +71,7 @@ it("a rollback during a trial leaves no node of a sibling group cordoned", async
   expect(await rollBack(story, isSiblingCordoned)).toEqual({ killed: [], cordoned: [] });
 });
 
-// The last release does not know that a drained node can still run system jobs. The changelog says so.
-it("after a rollback during a trial, only the fallback's system job ends with its instance", async () => {
-  expect(await rollBack(STORIES["roll at the maximum"], hasFallback)).toEqual({
-    killed: ["ingress"],
-    cordoned: [],
-  });
+it("a rollback while a trial keeps its fallback kills no task, and leaves no cordon", async () => {
+  const story = STORIES["roll at the maximum"];
+  expect(await rollBack(story, hasFallback)).toEqual({ killed: [], cordoned: [] });
 });
