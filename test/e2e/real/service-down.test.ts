@@ -5,6 +5,7 @@ import { promisify } from "node:util";
 import { DynamoDBClient } from "@aws-sdk/client-dynamodb";
 import { expect, it, onTestFinished } from "vitest";
 import { createDocumentClient } from "../../../core/clients/aws/dynamodb.ts";
+import { createServicesRecord } from "../../../core/clients/aws/services.ts";
 import { METRICS } from "../../../core/contracts/names.ts";
 import { createSweepRuns } from "../../../lambdas/sweep/clients/table.ts";
 import { plusSeconds, RealClock } from "../../../local/clock.ts";
@@ -53,6 +54,10 @@ it("one notification names the job, and its command ends the alarm", async () =>
     await pools.powerOff(first);
     await until(async () => (await running()) === 0);
     await pools.boot("i-e000000000000f001", POOL);
+    // An older list may show the job before its first start, which the backdating would make an outage.
+    const downAt = new Date();
+    const lists = createServicesRecord(createDocumentClient(new DynamoDBClient({})), LOCAL_TABLE);
+    await until(async () => (await lists.get("services"))?.list?.at > downAt);
     const { eventBridge } = stack.cluster.aws;
     onTestFinished(eventBridge.schedule("fast-sweep", 5, stack.queues.sweep.queue, 0));
     await until(backdateOutage);
