@@ -42,7 +42,7 @@ it("join.md and rotate.md fit a team's own Consul and Vault", async () => {
   await run(blockAfter("docs/getting-started/deploy.md", "### Tokens\n"));
   await run("drover init --group nomad-clients --token-file token.txt --yes");
   await run(blockAfter(JOIN, "### Consul\n"));
-  await run(blockAfter(JOIN, "### Vault\n"));
+  await run(blockAfter(JOIN, "#### Drover's login\n"));
   await run(blockAfter(ROTATE, "`RotateTokensRoleArn`, and the token role"));
 
   // The team overlooks stsRegion at first.
