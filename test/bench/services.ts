@@ -4,6 +4,7 @@ import { promisify } from "node:util";
 import { serveFace } from "../../local/server-model.ts";
 import { percentile, round } from "./measure.ts";
 import { answersOf } from "./services-answers.ts";
+import { measureSharedName } from "./services-shared-name.ts";
 
 const ROUNDS = 3;
 
@@ -25,6 +26,7 @@ export async function services(): Promise<Record<string, unknown>[]> {
   return [
     { ...small, isWithinLimits: small.ratio <= 2 && small.megabytes <= 256 },
     { ...large, growth, isWithinLimits: growth <= 15 },
+    measureSharedName(),
   ];
 }
 

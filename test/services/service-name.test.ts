@@ -1,6 +1,7 @@
 import { expect, test } from "vitest";
 import { JobBody, jobOf } from "../../core/clients/nomad/task-groups.ts";
 import { overviewOf } from "../../core/services/list.ts";
+import { findSharedNames, sharingOf } from "../../core/services/problems/shared-names.ts";
 import { serviceProblems } from "../../views/problems/services.ts";
 
 const Identity = { Audience: ["consul.io"] };
@@ -59,6 +60,43 @@ test.each([
 test.each(["NOMAD_NAMESPACE", "NOMAD_META_team"])("a name with %s is not shared", (name) => {
   const service = { Name: `${variable(name)}-api` };
   expect(sharing(rowsOf({ "blog/api": service, "shop/api": service }))).toEqual([]);
+});
+
+test.each([
+  ["five other namespaces", "f/x e/x d/x c/x b/x a/x", "a/x", "b/x, c/x, d/x, e/x, f/x"],
+  ["six other namespaces", "g/x f/x e/x d/x c/x b/x a/x", "a/x", "b/x, c/x, d/x, e/x, f/x, …"],
+  [
+    "eight namespaces before its own",
+    "i/x h/x g/x f/x e/x d/x c/x b/x a/x",
+    "i/x",
+    "a/x, b/x, c/x, d/x, e/x, …",
+  ],
+  ["five jobs of a namespace", "b/5 b/4 b/3 b/2 b/1 a/x", "a/x", "b/1, b/2, b/3, b/4, b/5"],
+  [
+    "seven jobs of a namespace",
+    "b/7 b/6 b/5 b/4 b/3 b/2 b/1 a/x",
+    "a/x",
+    "b/1, b/2, b/3, b/4, b/5, …",
+  ],
+  [
+    "a namespace behind a crowded one",
+    "b/1 b/2 b/3 b/4 b/5 b/6 b/7 c/x a/x",
+    "a/x",
+    "b/1, c/x, b/2, b/3, b/4, …",
+  ],
+  ["seven jobs of its own namespace", "a/1 a/2 a/3 a/4 a/5 a/6 a/7 b/x", "a/7", "b/x"],
+])("a job that shares a name with %s gets the first jobs of the others", (_, jobs, own, others) => {
+  const rows = rowsOf(Object.fromEntries(jobs.split(" ").map((job) => [job, { Name: "api" }])));
+  const [{ text }] = sharing(rows.filter((row) => `${row.namespace}/${row.jobId}` === own));
+  expect(text).toContain(`api is also registered by ${others}, so requests`);
+});
+
+test("the task groups of one job do not crowd other jobs out of the list", () => {
+  const groups = ["a/x", ...Array(7).fill("b/1"), "b/2"].map((name) => {
+    const [namespace, jobId] = name.split("/");
+    return { namespace, jobId, count: 1, consulServices: ["api"] };
+  });
+  expect(sharingOf(groups[0], findSharedNames(groups)).text).toContain("by b/1, b/2, so requests");
 });
 
 test("status lists a shared name once, as a note that names a job of each namespace", () => {
