@@ -128,9 +128,12 @@ function gapsOf({ services, omitted, hidden }: ServiceList): string[] {
   ].flatMap((note) => note || []);
 }
 
-/** The restarts of the last hour, with the out-of-memory kills among them. */
+/**
+ * The restarts of the last hour, marked if a task was killed for lack of memory. The kills have no figure here: Nomad
+ * counts every restart, but only a task's last ten events show the cause.
+ */
 export function restartsOf({ restarts, oomKills }: ServiceRow): string {
-  return oomKills > 0 ? `${restarts} (${oomKills} OOM)` : String(restarts);
+  return oomKills > 0 ? `${restarts} (OOM)` : String(restarts);
 }
 
 /** Whether the task group keeps a healthy replica after the loss of a node, and of a zone. */
