@@ -25,6 +25,7 @@ export function summarize(stacks: readonly Stack[], config: Config): string {
 /** Resources that are charged only by usage, which the templates can't predict. */
 const USAGE_PRICED = {
   "APS::Workspace": "managed Prometheus",
+  "Grafana::Workspace": "managed Grafana",
   "ImageBuilder::ImagePipeline": "image builds",
 };
 
