@@ -17,6 +17,7 @@ import "./automation-stack/software.ts";
 import "./automation-stack/triggers.ts";
 import "./automation-stack/platform-parts.ts";
 import "../security/policies.ts";
+import "../security/broad-rights.ts";
 import "../security/parameters-of-a-new-cluster.ts";
 import "../security/who-may-start-a-runbook.ts";
 import "../security/logins.ts";

@@ -32,7 +32,7 @@ export const Backup = z.strictObject({
     .enum(["compliance", "governance"])
     .optional()
     .describe(
-      "The mode of S3 Object Lock. With `compliance` nobody can delete a snapshot within `retentionDays`, not even the root user. With `governance`, whoever has `s3:BypassGovernanceRetention` or `s3:*` can. Without it the mode is `governance`, and the bucket's policy denies that bypass.",
+      "The mode of S3 Object Lock. With `compliance` nobody can delete a snapshot within `retentionDays`, not even the root user. With `governance`, whoever has `s3:BypassGovernanceRetention` or `s3:*` can. Without it the mode is `governance`, and the bucket's policy denies that bypass, but `s3:*` can delete that policy.",
     ),
   vaultLock: z
     .enum(["compliance", "governance"])
