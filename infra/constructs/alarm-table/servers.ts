@@ -35,14 +35,16 @@ export const SERVER_ALARMS = {
     metric: METRICS.voterWithoutInstance,
     // It stays on when a sweep is late.
     withinMinutes: 5,
-    means: "A Nomad server still counts as a voter in raft, but its instance is gone.",
+    means:
+      "A Nomad server still counts as a voter in raft, but no running instance has its address.",
     commands: ["nomad operator raft list-peers"],
   },
   "start-held-up": {
     of: ["first-start"],
     metric: METRICS.startHeldUp,
     withinMinutes: 5,
-    means: "New servers do not become a cluster, or the servers have lost their data.",
+    means:
+      "The first start or a restore needs you, or the servers have not answered or had no leader for 15 minutes.",
     commands: [IN_WORK],
   },
   "snapshot-too-old": {
