@@ -46,14 +46,14 @@ export const findNode: DrainStep = {
 
 /**
  * `findNode` for a terminating instance. If an operator has made the empty node eligible, the node is drained again, so
- * that new tasks also stop gracefully.
+ * that new tasks also stop gracefully. A down node is not drained, so it would stay eligible and be reset in every pass.
  */
 export const findTerminatingNode: DrainStep = {
   ...findNode,
   async run(pass) {
     const result = await findNode.run(pass);
-    const isEligibleAgain =
-      pass.node?.eligible && pass.record.progress.emptyAt && !isPastHooks(pass);
+    const takesAllocations = pass.node?.eligible && pass.node.status !== "down";
+    const isEligibleAgain = takesAllocations && pass.record.progress.emptyAt && !isPastHooks(pass);
     if (isEligibleAgain && pass.mode === "act") reset(pass, "cordoned");
     return result;
   },

@@ -122,6 +122,25 @@ const STORIES = [
     scenes: { 0: (world) => world.maintenance.schedule(world.first, "instance-retirement", 1_265) },
   })),
   {
+    name: "a down node that an operator makes eligible keeps its deadline",
+    setting: { health: "drain" },
+    scenes: {
+      0(world) {
+        const { autoScaling } = world.cluster.aws;
+        autoScaling.suspendProcesses(world.group.name, ["ReplaceUnhealthy"]);
+        world.later(900, () => autoScaling.resumeProcesses(world.group.name, ["ReplaceUnhealthy"]));
+        return world.maintenance.schedule(world.first, "instance-retirement", 120);
+      },
+      500(world) {
+        expect(world.findNode(world.first).status).toBe("down");
+        world.byOperator(world.first, (node) =>
+          world.cluster.nomad.writes.setEligibility(node, true),
+        );
+        return "an operator makes the down node eligible";
+      },
+    },
+  },
+  {
     name: "observe takes a drain back",
     setting: { jobs: [{ id: "report", type: "batch", count: 4, runsSeconds: 1_000 }] },
     scenes: {
