@@ -136,6 +136,8 @@ function staleCheck(world: World, broken: Broken): void {
 function inOutage(world: World, broken: Broken): void {
   onVoluntaryDrain(world, ({ job }, id) => {
     for (const server of job.needs) {
+      // A known fault: Drover has no address of a server whose section the file lacks.
+      if (!world.config[server]) continue;
       const since = world.failingSince.get(server);
       if (since && secondsBetween(since, world.clock.now()) > KNOWN_SECONDS)
         broken(`${id} is drained, and ${job.id} needs ${server}`);

@@ -115,6 +115,8 @@ export class World extends Launches {
   readonly #hookEndsAt = new Map<string, Date>();
   /** Instances that leave because Drover has asked Auto Scaling for it. */
   readonly replaced = new Set<string>();
+  /** Those of them that maintenance had forced out before their drain, which follows at the terminate hook. */
+  readonly #retiredBeforeDrain = new Set<string>();
   readonly endedWithoutNotice = new Set<string>();
   /** The services that have been placed on an instance with a host path or volume. */
   readonly dataOn = new Map<string, Set<ModelJob>>();
@@ -241,10 +243,15 @@ export class World extends Launches {
       this.#hookEndsAt.set(id, plusSeconds(this.clock.now(), setting.drainTimeoutSeconds));
     });
     between.add((carryOut, name, [id]) => {
-      const ends = this.endsInstance(name, id);
-      if (ends && this.isServing(String(id))) this.replaced.add(String(id));
+      if (this.endsInstance(name, id) && this.isServing(String(id))) this.#noteReplaced(String(id));
       return carryOut();
     });
+  }
+
+  #noteReplaced(id: string): void {
+    this.replaced.add(id);
+    const hasServices = this.running(id).some(({ job }) => job.type === "service");
+    if (hasServices && this.maintenance.forces(id)) this.#retiredBeforeDrain.add(id);
   }
 
   /** Starts the cluster's work and the sweep, and lets time pass until all is as it is on a quiet day. */
@@ -424,7 +431,7 @@ export class World extends Launches {
   /** Whether the work has to leave an instance, whatever becomes of it. */
   isForced(id: string): boolean {
     if (this.isBroken(id)) return true;
-    if (!this.isServing(id)) return !this.replaced.has(id);
+    if (!this.isServing(id)) return !this.replaced.has(id) || this.#retiredBeforeDrain.has(id);
     return this.maintenance.forces(id) || this.isDue(id);
   }
 
