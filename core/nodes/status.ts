@@ -31,6 +31,8 @@ export interface NodeStatus extends DrainStatus, Effects, HandoverStatus, Health
   readonly holdsSlot: boolean;
   /** The operation has asked for a slot in the disruption budget, and has none. */
   readonly awaitsSlot: boolean;
+  /** The operation replaces a node that healing has given up. */
+  readonly isUnderRepair: boolean;
   /** The machine no longer exists. */
   readonly isGone: boolean;
   /** The IAM action whose denial holds the operation up. */
@@ -149,6 +151,7 @@ export function statusOf(record: NodeItem): NodeStatus {
     cordonOwner: cordonOwnerOf(record),
     holdsSlot: slot?.takenAt !== undefined,
     awaitsSlot: slot !== undefined && slot.takenAt === undefined,
+    isUnderRepair: activity !== "none" && record.intents.some(isRepair),
     isGone: goneAt !== undefined,
     deniedAction: record.waiting?.code === CODES.failedCall ? record.deniedAction : undefined,
     wasHeldBack: Boolean(would?.length),

@@ -158,13 +158,19 @@ export function thenAwaitKeptJobs(last: Step): Step {
   };
 }
 
-/** Whether healing has to replace the replacement. Healing needs this drain's slots, so each would wait for the other. */
-async function hasReplacementFailed({ ports, group }: Pass): Promise<boolean> {
+/**
+ * Whether healing has given the replacement up, so that the outcome has to report the downtime. Healing may also need this drain's
+ * slots, and then each would wait for the other.
+ */
+async function hasReplacementFailed({ ports, group, record: own }: Pass): Promise<boolean> {
   const pool = group && (await ports.autoScaling.group(group));
-  for (const { instanceId } of pool?.members.filter(isInService) ?? []) {
+  for (const { instanceId } of pool?.members ?? []) {
     const record = await ports.nodes.get(instanceId).catch(ifUnreadable(undefined));
-    const status = record && statusOf(record);
-    if (status?.activity === "healing" && status.awaitsSlot) return true;
+    if (!record) continue;
+    const { activity, awaitsSlot, isUnderRepair } = statusOf(record);
+    if (activity === "healing" && awaitsSlot) return true;
+    // The group may still list this node and earlier hosts.
+    if (isUnderRepair && record.createdAt > own.createdAt) return true;
   }
   return false;
 }

@@ -1,7 +1,11 @@
 // The database of production.yaml: its owner hears of a volume that fills, fails, is displaced, or lacks backups.
 import { describe, expect, it } from "vitest";
 import { SweepItem } from "../../core/contracts/stored/sweep-item.ts";
-import { SWEEP_ITEM } from "../../core/contracts/stored/table.ts";
+import {
+  NODE_RECORD_SORT_KEY,
+  nodePartition,
+  SWEEP_ITEM,
+} from "../../core/contracts/stored/table.ts";
 import { volumesOn } from "../../views/kept-volumes.ts";
 import { volumeProblems } from "../../views/problems/services.ts";
 import { gateRow, outsideGate } from "../helpers/gate.ts";
@@ -138,6 +142,20 @@ outsideGate(() => {
     expect(hosts.filter((each) => ![id, second].includes(each))).toHaveLength(1);
     expect(world.runs).toMatchObject([{ outcome: "incomplete" }]);
     expect(mails(/Replace Nodes.*could not be placed: db/)).toBe(1);
+  });
+
+  it("nor does the replacement of a failed host, whose repair holds the disruption budget", async () => {
+    const { world, clock, id } = await deployed();
+    await world.breakAgent(id, "nomad");
+    const findNext = () => world.serving("database").find((each) => each !== id);
+    await clock.until(() => findNext() !== undefined, 1_500);
+    const second = findNext();
+    const repair = world.table.get({ pk: nodePartition(id), sk: NODE_RECORD_SORT_KEY });
+    expect(repair.waiting?.why).toContain("for db to become healthy");
+    await world.breakAgent(second, "nomad");
+    await clock.advance(15 * 60);
+    const hosts = world.nomad.serving("db").map(({ nodeName }) => nodeName);
+    expect(hosts.filter((each) => ![id, second].includes(each))).toHaveLength(1);
   });
 
   it("a volume that a dynamic one has displaced is urgent, until Nomad offers it again", async () => {
