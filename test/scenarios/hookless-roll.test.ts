@@ -1,5 +1,6 @@
 // Rolls of a group as `drover init` leaves it, whose instances are in service while they boot.
 import { expect, it } from "vitest";
+import { CODES, NODE_RECORD_SORT_KEY, nodePartition } from "../../core/contracts/stored/table.ts";
 import { AS_FOUND } from "../helpers/attached.ts";
 import { gateRow, outsideGate } from "../helpers/gate.ts";
 import { NO_NOMAD } from "../helpers/incidents.ts";
@@ -43,6 +44,42 @@ it.each(gateRow([150, 30]))(
   },
 );
 
+/** A roll whose first new node has just registered. */
+async function onTrial(settle: string) {
+  const world = await outdated({});
+  const { nomad, clock, table } = world;
+  const old = new Set(nomad.state.nodes.keys());
+  const findNew = () => [...nomad.state.nodes.values()].find(({ id }) => !old.has(id));
+  await world.run("Roll Group", { group: "clients", settle }, 0);
+  await clock.until(() => findNew() !== undefined, 300);
+  const node = findNew();
+  const id = node.attributes["unique.platform.aws.instance-id"];
+  const run = () => table.items().find(({ runbook }) => runbook === "Roll Group");
+  const record = () => table.get({ pk: nodePartition(id), sk: NODE_RECORD_SORT_KEY });
+  const isHealing = () => record()?.flow === "heal-node" && !record().finished;
+  return {
+    ...{ ...world, id, run },
+    /** Has Nomad list the new node with this status until healing has seen that once. */
+    async show(status: string) {
+      await clock.until(() => node.status === "ready" && !isHealing(), 120);
+      node.status = status;
+      await clock.until(() => isHealing() && record().progress.heal?.condition !== undefined, 120);
+      node.status = "ready";
+    },
+    async ended(seconds: number) {
+      await clock.until(() => run().finished !== undefined, seconds);
+      return run().finished;
+    },
+  };
+}
+
+it("a new node that the sweep sees while it is initializing does not stop the roll", async () => {
+  const { show, ended, alarms } = await onTrial("1m");
+  await show("initializing");
+  expect(await ended(1_800)).toMatchObject({ outcome: "done" });
+  expect(alarms()).toEqual([]);
+});
+
 it.each(
   gateRow([
     ["without", false],
@@ -59,6 +96,40 @@ it.each(
 });
 
 outsideGate(() => {
+  it("faults that healing does not confirm neither stop a trial nor prolong it", async () => {
+    const { clock, run, show } = await onTrial("10m");
+    await clock.until(() => run().waiting?.code === CODES.settling, 600);
+    for (let count = 0; count < 3; count++) {
+      await clock.advance(140);
+      await show("initializing");
+    }
+    await clock.until(() => run().surge.trial?.hasPassed === true, 240);
+    expect(run().stopped).toBeUndefined();
+  });
+
+  it("a fault that healing confirms stops the roll at once", async () => {
+    const { cluster, clock, id, run, ended } = await onTrial("10m");
+    await clock.until(() => run().waiting?.code === CODES.settling, 600);
+    await cluster.breakAgent(id, "nomad");
+    expect(await ended(300)).toMatchObject({
+      outcome: "stopped",
+      why: expect.stringContaining(`${id} is not healthy`),
+    });
+  });
+
+  it("a new node without a diagnosis holds further drains, and then stops the roll without blaming the image", async () => {
+    const { aws, clock, run, show, ended } = await onTrial("3m");
+    await clock.until(() => run().surge?.trial?.hasPassed === true, 900);
+    aws.faults.deny("ssm:DescribeInstanceInformation");
+    await show("initializing");
+    await clock.advance(1_020);
+    expect([run().finished, run().stopped]).toEqual([undefined, undefined]);
+    const { outcome, why } = await ended(600);
+    expect([outcome, why]).toEqual(["stopped", expect.stringContaining("no confirmed diagnosis")]);
+    expect(why).toContain("still outdated");
+    expect(why).not.toContain("launch template");
+  });
+
   it("a group with a node in each zone gives its extra instance back without draining a new node", async () => {
     const { aws, roll } = await outdated(
       {},
