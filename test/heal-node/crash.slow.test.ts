@@ -4,6 +4,7 @@ import type { Budget, Ports } from "../../core/cluster/ports/index.ts";
 import { METRICS } from "../../core/contracts/names.ts";
 import { Crashes, crashAtAnyCall, PROPERTY } from "../helpers/crash.ts";
 import { HealWorld } from "../helpers/launches.ts";
+import { GROUP } from "../helpers/scenario.ts";
 
 const SHORT = { toleranceSeconds: 60, verifySeconds: 15, pollSeconds: 60 };
 
@@ -50,6 +51,24 @@ it("gives a slot back that was taken by a pass that died, when the node has heal
   world.start(world.first, "nomad");
   expect(await world.finished(world.first, 600)).toBe("recovered");
   expect(world.ports.budget.holders("default")).toEqual([]);
+});
+
+it("hands a node over with a slot, although a pass died after releasing the first slot", async () => {
+  const crashes = new Crashes();
+  const world = worldWith(crashes, false);
+  const { autoScaling } = world.cluster.aws;
+  const holders = () => world.ports.budget.holders("default");
+  await world.fallIll(world.first, "nomad");
+  await world.until(() => holders().length === 1, 600);
+  // The first crash delays the next pass until the cached answer about the group has expired.
+  crashes.dieIn(1);
+  crashes.diesAfter = (name) => name === "budget.release" && crashes.deaths === 1;
+  autoScaling.protectInstances(GROUP, [world.first]);
+  await world.until(() => crashes.deaths === 2, 600);
+  expect([world.outcomes("heal-node"), holders()]).toEqual([[], []]);
+  autoScaling.protectInstances(GROUP, [world.first], false);
+  await world.until(() => world.outcomes("heal-node").length > 0, 900);
+  expect(holders()).toMatchObject([{ nodeId: world.first }]);
 });
 
 async function callsUntilSlotTaken(): Promise<number> {

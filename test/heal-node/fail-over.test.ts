@@ -45,6 +45,11 @@ async function loseWithWriter(world: HealWorld, id: string) {
   lose("nomad", "consul")(world, id);
 }
 
+function loseCordoned(world: HealWorld, id: string) {
+  world.cluster.nomad.writes.setEligibility(world.node(id), false);
+  lose("nomad", "consul")(world, id);
+}
+
 it.each([
   ["has lost its power", lose("nomad", "consul")],
   ["is terminated", (world, id) => world.cluster.aws.ec2.terminate(id)],
@@ -66,6 +71,7 @@ it.each([
   ],
   ["the job has data there", lose("nomad", "consul"), { disk: { sticky: true } }],
   ["another job there has a volume with one writer", loseWithWriter, {}],
+  ["an operator has cordoned the node", loseCordoned, {}],
 ])("leaves a node to Nomad if %s", async (_why, fail, job) => {
   expect(await isReplaced(fail, job)).toBe(false);
 });

@@ -116,6 +116,19 @@ describe("a restart that leaves the node ineligible", () => {
     expect(await healedWhile(drainItself)).toMatchObject({ status: "ready", eligible: true });
   });
 
+  it("is reported if the agent's drain outlasts the deadline", async () => {
+    const heal = { toleranceSeconds: 300, softToleranceSeconds: 300 };
+    const world = new HealWorld({ heal, policies: { events: { patienceSeconds: 60 } } });
+    const onlyNodeId = world.node().id;
+    await world.startWork({ id: "report", type: "batch", runsSeconds: 3_000, onlyNodeId });
+    await world.fallIll(world.first, "consul");
+    await world.until(() => world.restarts().length > 0, 120);
+    drainItself(world, world.node());
+    expect(await world.finished(world.first, 600)).toBe("reported");
+    expect((await world.record()).finished.why).toContain("has left the node ineligible");
+    expect(world.running().map(({ job }) => job.id)).toEqual(["report"]);
+  });
+
   it("is an operator's decision if somebody has made the node ineligible", async () => {
     expect(await healedWhile(cordon)).toMatchObject({ eligible: false });
     const both = (world: HealWorld, node: ModelNode) => {

@@ -197,6 +197,18 @@ describe("Nomad's servers", () => {
     },
   );
 
+  it("are reported by healing itself, which requests no drain, if they are clients too", async () => {
+    const world = new HealWorld({ restartHelps: false, heal: { toleranceSeconds: 60 } });
+    const { nomad, aws } = world.cluster;
+    const address = `${aws.ec2.get(world.first).privateIpAddress}:4647`;
+    Object.assign(nomad.servers.all[0], { address });
+    await world.fallIll(world.first, "nomad");
+    await world.until(() => world.outcomes("heal-node").length > 0, 900);
+    expect(world.outcomes("heal-node")).toEqual(["reported"]);
+    expect((await world.record()).finished.why).toContain("is also a Nomad server");
+    expect(world.metric(METRICS.healReplaced)).toBe(0);
+  });
+
   it("block a node's replacement while they have no leader", async () => {
     const world = new HealWorld(SLOW_HEALTH_CHECK);
     const { nomad, aws } = world.cluster;

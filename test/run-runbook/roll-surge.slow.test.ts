@@ -270,6 +270,32 @@ it("says so if no new node can be removed", async () => {
   expect(world.witness.drainsBegun.size).toBe(1);
 });
 
+it("stops trying to remove the extra instance after three nodes have refused", async () => {
+  const world = await outdated({ group: { instances: 4, maxSize: 5 } });
+  const pinTo = (host) => ({ id: `on-${host}`, onlyNodeId: world.cluster.nodeId(host) });
+  await world.startWork(pinTo(world.instances.at(-1)));
+  const id = world.roll({ blocked: "wait" });
+  const added = () => world.run(id)?.surge?.added ?? [];
+  await world.until(() => added()[3]?.state === "healthy", 1_800);
+  await world.startWork(...added().map((each) => pinTo(each.id)));
+  world.ask("Stop Run", { run: id });
+  expect((await world.ended(id)).why).toContain("the group's size stays raised by 1");
+  expect(world.run(id).surge.surplus).toHaveLength(3);
+});
+
+it("lets the slow drain of an extra instance finish, and drains no further node", async () => {
+  const world = await outdated();
+  const id = world.roll({ settle: "1h" });
+  await world.until(() => world.run(id)?.nodes?.[0]?.isFallback);
+  const [{ id: extra }] = world.run(id).surge.added;
+  const onlyNodeId = world.cluster.nodeId(extra);
+  await world.startWork({ id: "report", type: "batch", runsSeconds: 330, onlyNodeId });
+  world.ask("Stop Run", { run: id });
+  expect((await world.ended(id, 900)).why).not.toContain("raised");
+  expect(world.run(id).surge.surplus).toMatchObject([{ nodeId: extra, hasFailed: false }]);
+  expect(world.state()).toMatchObject({ ...whole(2), old: 2 });
+});
+
 it("can't be continued while it still removes its extra instances, and says so", async () => {
   const world = await outdated();
   const id = world.roll({ settle: "1h" });

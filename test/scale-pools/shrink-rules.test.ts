@@ -48,6 +48,7 @@ test.each([
     pair([web], { before: { kept: [{ instanceId: id(0), until: ago(-1) }] } }),
   ],
   ["batch job cron runs", pair([job("cron", { type: "batch" })])],
+  ["job web is stopping", pair([web], { nomad: { jobs: async () => () => "stopped" } })],
   ["has not read job web", pair([{ ...web, isUnread: true }])],
   ["job web has keepNode", pair([web], { policies: rule({ job: "w*", keepNode: true }) })],
   [

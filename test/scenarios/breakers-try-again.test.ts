@@ -42,6 +42,20 @@ describe("instances that never joined", () => {
     expect(world.members()).toEqual(expect.arrayContaining(world.instances));
   });
 
+  it("stay while their group can't launch, although the launch template changes", async () => {
+    const { world, unjoined } = await withUnjoined();
+    world.cluster.aws.autoScaling.suspendProcesses(GROUP, ["Launch"]);
+    world.cluster.releaseImage(GROUP, {});
+    await world.clock.advance(120);
+    expect(unjoined.map((id) => world.lifecycleState(id))).toEqual(Array(3).fill("InService"));
+  });
+
+  it("are reported and left to healing if they are protected from scale-in", async () => {
+    const { world, unjoined } = await withUnjoined();
+    world.cluster.aws.autoScaling.protectInstances(GROUP, unjoined);
+    expect(await world.finished(unjoined[0], 3_600)).toBe("let-in-unproven");
+  });
+
   outsideGate(() => {
     it("are replaced at once when the launch template changes, unless an operator keeps them", async () => {
       const { world, unjoined } = await withUnjoined({ kind: "no-consul" });

@@ -320,6 +320,30 @@ describe("the limits of healing", () => {
     expect(most).toBe(1);
   });
 
+  it("requests no replacement while another server is joining", async () => {
+    const world = await Servers.started();
+    const [, id, lost] = world.serverIds();
+    world.servers.broken = ["consul"];
+    world.aws.ec2.terminate(lost);
+    await world.clock.until(() => world.serverIds("Pending").length > 0, 300);
+    const [joining] = world.serverIds("Pending");
+    retire(world, id);
+    await world.clock.advance(240);
+    expect(orders(world)).toEqual([]);
+    expect(world.record(id).waiting.why).toContain(`server ${joining} is joining`);
+  });
+
+  it("keeps a server whose fault can no longer be read, and says so", async () => {
+    const world = await Servers.started();
+    const [, id] = world.serverIds();
+    world.aws.ec2.impair(id, "attachedEbs");
+    await world.clock.until(() => world.record(id)?.progress.heal?.condition !== undefined, 120);
+    world.aws.faults.deny("ec2:DescribeInstanceStatus");
+    await world.clock.advance(360);
+    expect(orders(world)).toEqual([]);
+    expect(world.record(id).waiting.why).toContain("Drover can't diagnose the server");
+  });
+
   it("does not restart agents by an order that has waited for a reboot", async () => {
     const world = await Servers.started();
     const [, id, other] = world.serverIds();

@@ -101,6 +101,20 @@ describe("the host of the only server", () => {
     expect(PRODUCTS.map((each) => world.servers.rafts[each].foundings)).toEqual([1, 1, 1]);
   });
 
+  it("has its full ten minutes again after a passed status check", async () => {
+    const { world, id } = await onlyServer();
+    const { clock, aws } = world;
+    failHost(world, id);
+    await clock.advance(8 * 60);
+    aws.ec2.recover(id);
+    await clock.advance(90);
+    failHost(world, id);
+    await clock.advance(9 * 60);
+    expect([stateOf(world, id), aws.ec2.snapshots.of(id)]).toEqual(["running", []]);
+    await clock.advance(6 * 60);
+    expect(stateOf(world, id)).toBe("terminated");
+  });
+
   it("is not terminated for a failed status check while its agents work", async () => {
     const { world, id } = await onlyServer();
     world.aws.ec2.impair(id, "system");

@@ -440,6 +440,20 @@ describe("Roll Group", () => {
     expect(world.serverIds()).toEqual(old);
   });
 
+  it("leaves the mark on a server whose replacement is in service when the run is stopped", async () => {
+    const world = await Servers.started();
+    world.roll({ id: "roll" });
+    await world.clock.until(() => world.serverIds().length === 4, 300);
+    const marked = [...world.group.members.values()].find(({ healthy }) => !healthy);
+    // The suspension prolongs the moment between the replacement's arrival and the termination.
+    world.aws.autoScaling.suspendProcesses(world.group.name, ["Terminate"]);
+    await world.clock.until(() => world.serverIds("InService").length === 4, 600);
+    world.ask("Stop Run", { run: "roll" });
+    await world.clock.advance(60);
+    expect(world.record(marked.instanceId).finished.outcome).toBe("cancelled");
+    expect(marked.healthy).toBe(false);
+  });
+
   it("changes nothing in a dry run", async () => {
     const world = await Servers.started();
     const old = world.serverIds();

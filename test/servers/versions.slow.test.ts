@@ -128,6 +128,24 @@ it.for([
   },
 );
 
+it("a roll launches no server if a downgrade is deployed while its request waits", async () => {
+  const world = await Servers.started();
+  const [first, next] = world.serverIds();
+  world.servers.cutOff.add(world.serverIds()[2]);
+  world.roll();
+  const waiting = () => [first, next].find((id) => world.record(id)?.waiting);
+  await world.clock.until(() => waiting() !== undefined, 120);
+  const id = waiting();
+  deployVersions(world.group, LOWER);
+  world.servers.cutOff.clear();
+  await world.clock.advance(120);
+  expect(world.aws.ec2.list()).toHaveLength(3);
+  expect(world.record(id).finished).toMatchObject({
+    outcome: "held-off",
+    why: expect.stringContaining("would downgrade"),
+  });
+});
+
 it("a step that Drover can't count is rolled", async () => {
   const world = await Servers.started();
   deployVersions(world.group, { ...OLD, nomad: "3.0.0" });
