@@ -30,7 +30,7 @@ import { named, withEffects } from "./outcome.ts";
 import { chooseImage, keepImage, revertOnly, settleImage } from "./patching.ts";
 import { awaitProbe, endProbe } from "./probe.ts";
 import { awaitNewNodes, beginNamedNodes, planReplacing } from "./replace.ts";
-import { awaitHealing, stopIfUnhealthy, trackReplacements } from "./replacements.ts";
+import { stopIfUnhealthy, trackReplacements } from "./replacements.ts";
 import { RESTORE } from "./restore.ts";
 import {
   Roll,
@@ -74,7 +74,6 @@ const ROLL: readonly RollStep[] = [
   stopIfUnhealthy,
   trackTrial,
   releaseIfNeeded,
-  awaitHealing,
   awaitProbe,
   awaitTrial,
   terminateFallbacks,

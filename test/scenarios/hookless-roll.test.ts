@@ -58,7 +58,7 @@ async function onTrial(settle: string) {
   const record = () => table.get({ pk: nodePartition(id), sk: NODE_RECORD_SORT_KEY });
   const isHealing = () => record()?.flow === "heal-node" && !record().finished;
   return {
-    ...{ ...world, id, run },
+    ...{ ...world, id, node, run },
     /** Has Nomad list the new node with this status until healing has seen that once. */
     async show(status: string) {
       await clock.until(() => node.status === "ready" && !isHealing(), 120);
@@ -80,6 +80,22 @@ it("a new node that the sweep sees while it is initializing does not stop the ro
   expect(alarms()).toEqual([]);
 });
 
+it("a new node that has been healthy stops the trial with a fault that is too short to be confirmed", async () => {
+  const { clock, id, run, show, ended } = await onTrial("10m");
+  await clock.until(() => run().waiting?.code === CODES.settling, 600);
+  await show("down");
+  const { outcome, why } = await ended(600);
+  expect([outcome, why]).toEqual(["stopped", expect.stringContaining(`${id} is not healthy`)]);
+});
+
+it("a new node that stays initializing stops the roll when healing has confirmed that", async () => {
+  const { clock, node, run } = await onTrial("10m");
+  await clock.until(() => node.status === "ready", 120);
+  node.status = "initializing";
+  await clock.until(() => run().stopped !== undefined, 180);
+  expect(run().stopped.why).toContain("is not healthy");
+});
+
 it.each(
   gateRow([
     ["without", false],
@@ -96,40 +112,6 @@ it.each(
 });
 
 outsideGate(() => {
-  it("faults that healing does not confirm neither stop a trial nor prolong it", async () => {
-    const { clock, run, show } = await onTrial("10m");
-    await clock.until(() => run().waiting?.code === CODES.settling, 600);
-    for (let count = 0; count < 3; count++) {
-      await clock.advance(140);
-      await show("initializing");
-    }
-    await clock.until(() => run().surge.trial?.hasPassed === true, 240);
-    expect(run().stopped).toBeUndefined();
-  });
-
-  it("a fault that healing confirms stops the roll at once", async () => {
-    const { cluster, clock, id, run, ended } = await onTrial("10m");
-    await clock.until(() => run().waiting?.code === CODES.settling, 600);
-    await cluster.breakAgent(id, "nomad");
-    expect(await ended(300)).toMatchObject({
-      outcome: "stopped",
-      why: expect.stringContaining(`${id} is not healthy`),
-    });
-  });
-
-  it("a new node without a diagnosis holds further drains, and then stops the roll without blaming the image", async () => {
-    const { aws, clock, run, show, ended } = await onTrial("3m");
-    await clock.until(() => run().surge?.trial?.hasPassed === true, 900);
-    aws.faults.deny("ssm:DescribeInstanceInformation");
-    await show("initializing");
-    await clock.advance(1_020);
-    expect([run().finished, run().stopped]).toEqual([undefined, undefined]);
-    const { outcome, why } = await ended(600);
-    expect([outcome, why]).toEqual(["stopped", expect.stringContaining("no confirmed diagnosis")]);
-    expect(why).toContain("still outdated");
-    expect(why).not.toContain("launch template");
-  });
-
   it("a group with a node in each zone gives its extra instance back without draining a new node", async () => {
     const { aws, roll } = await outdated(
       {},

@@ -144,7 +144,7 @@ outsideGate(() => {
     expect(mails(/Replace Nodes.*could not be placed: db/)).toBe(1);
   });
 
-  it("nor does the replacement of a failed host, whose repair holds the disruption budget", async () => {
+  it("a failed host's replacement that fails too does not wait for the first repair's slot in the disruption budget", async () => {
     const { world, clock, id } = await deployed();
     await world.breakAgent(id, "nomad");
     const findNext = () => world.serving("database").find((each) => each !== id);
