@@ -190,3 +190,21 @@ it.each([
   expect(world.witness.ineligibleAt.size).toBe(1);
   expect((await world.record()).waiting.why).toContain("disruption budget");
 });
+
+it("resumes a drain that has lost its admission, although the function dies as it lifts the cordon", async () => {
+  const crashes = new Crashes();
+  const world = await Services.atWork(
+    { ports: crashes.ports, invoke: crashes.invoke, policies: { budget: { pool: 3, zone: 3 } } },
+    { id: "wiki", count: 2, check: true, warmUpSeconds: 30 },
+  );
+  world.askFor("Replace");
+  await world.until(() => !world.node().eligible);
+  await world.clock.advance(1);
+  const other = world.scaleIn(world.hostsOf("wiki")[1]);
+  // The next change of eligibility after the other node's cordon lifts this node's cordon.
+  crashes.diesAfter = (name) =>
+    name === "nomad.setEligibility" && crashes.deaths === 0 && !world.node(other).eligible;
+  await world.until(() => world.node().eligible, 60);
+
+  expect([crashes.deaths, await world.finished(world.first, 900)]).toEqual([1, "drained"]);
+});

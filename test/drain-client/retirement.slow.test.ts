@@ -50,6 +50,7 @@ it.each([FULL.jobs, () => [WIKI]])(
     await clock.advance(300);
     expect([pool.isUp(), cluster.running(id)]).toEqual([true, []]);
     expect(pool.history()).not.toContain("drover-terminate");
+    expect(pool.history()).not.toContain("finished");
 
     aws.autoScaling.group(CLIENTS).lacksCapacity = false;
     await clock.advance(600);

@@ -294,6 +294,16 @@ describe("a dry run", () => {
     },
   );
 
+  it.each(["Cordon Nodes", "Drain Nodes"])(
+    "of %s says when the cordon would end",
+    async (runbook) => {
+      const scenario = await Runbooks.atWork({}, WEB);
+      const id = scenario.ask(runbook, { nodes: [scenario.first], for: "2h", dryRun: true });
+      await scenario.ended(id);
+      expect(scenario.said(id).join("\n")).toMatch(/the node would be cordoned until .*02:00/);
+    },
+  );
+
   it("says what stands in the way", async () => {
     const scenario = await Runbooks.atWork({}, WEB);
     const [first = "", second = ""] = scenario.instances;

@@ -151,6 +151,26 @@ it("a rule that fires for every instance waits at its breaker, and one mail name
   ]);
 });
 
+it("a rule's replacement is given up if the breaker stays open for all of its patience", async () => {
+  const policies = {
+    heal: { breaker: { replacements: 1, windowSeconds: 7_200 } },
+    events: { patienceSeconds: 1_800 },
+  };
+  const world = await Runbooks.atWork(
+    { on: [rule("Replace Nodes")], policies },
+    { id: "web", count: 2 },
+  );
+  const [first, second] = world.instances;
+  for (const id of [first, second]) {
+    const event = { source: "aws.tag", detailType: "Event", detail: {}, resources: [id] };
+    world.cluster.aws.eventBridge.emit(event);
+    await world.clock.advance(300);
+  }
+  expect(await world.finished(second, 1_800)).toBe("held-off");
+  expect((await world.record(second)).finished.why).toContain("asks for another replacement");
+  expect(world.node(second)).toMatchObject({ eligible: true, lastDrain: null });
+});
+
 describe("a reason from the event", () => {
   const on = [rule("Cordon Nodes", { why: "$.detail.text" })];
 

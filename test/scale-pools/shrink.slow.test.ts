@@ -1,5 +1,5 @@
 import { readFileSync } from "node:fs";
-import { expect, it } from "vitest";
+import { describe, expect, it } from "vitest";
 import * as z from "zod";
 import { parseWritten } from "../../core/contracts/config/index.ts";
 import { Hint } from "../../core/contracts/events/messages.ts";
@@ -7,6 +7,8 @@ import { NodeId } from "../../core/contracts/ids.ts";
 import { parseYaml } from "../../core/contracts/util/text-file.ts";
 import { PortError } from "../../core/engine/ports/index.ts";
 import { DROVER_NOMAD_TOKEN } from "../../local/nomad/access.ts";
+import { aroundPortCalls } from "../helpers/crash.ts";
+import { Delays } from "../helpers/delays.ts";
 import { ask, startRunbooks } from "../helpers/runbooks.ts";
 import { capacityOf, NODE, Scaling, type ScalingOptions } from "../helpers/scaling.ts";
 import { GROUP } from "../helpers/scenario.ts";
@@ -219,6 +221,24 @@ it("keeps a node that gets a batch job just before it is made ineligible", async
   expect(world.cluster.killed).toEqual([]);
 });
 
+it("drains no node that gets a job with drover_keep_node just before its cordon", async () => {
+  const placeJob = async (carryOut, [nodeId], name) => {
+    if (name === "nomad.setEligibility" && world.count("late") === 0) {
+      world.run({ id: "late", count: 4, memoryMb: 100, meta: { drover_keep_node: "true" } });
+      cordoned = world.instances.find((id) => world.cluster.nodeId(id) === nodeId);
+      await delays.sleep(15);
+    }
+    return carryOut();
+  };
+  let cordoned: string;
+  const world = await halfEmpty({ ports: (ports) => aroundPortCalls(ports, placeJob) });
+  const delays = new Delays(world.clock);
+  await world.until(() => cordoned !== undefined, 900);
+  expect(await world.finished(cordoned, 300)).toBe("cancelled");
+  expect(world.node(cordoned)).toMatchObject({ eligible: true, lastDrain: null });
+  expect((await world.history(cordoned)).at(-1)).toContain("job late protects the node");
+});
+
 it("gives a draining node work again when a job waits, instead of adding another", async () => {
   const world = new Scaling({ instances: 3 });
   world.run({ id: "web", count: 3, shutdownDelaySeconds: 200 });
@@ -279,25 +299,52 @@ it("refuses a pool for ingress that could shrink to zero", () => {
   expect(() => parseWritten(file, "production.yaml")).toThrow("could shrink to zero");
 });
 
-it("lowers the size only once if Auto Scaling is slow to show it", async () => {
-  let calls = 0;
-  const world = new Scaling({
-    instances: 2,
-    group: { minSize: 1 },
-    ports: (ports) => ({
-      ...ports,
-      autoScaling: {
-        ...ports.autoScaling,
-        async terminate(...request) {
-          calls += 1;
-          world.clock.in(20, () => ports.autoScaling.terminate(...request));
-          return "done";
-        },
-      },
-    }),
+describe("the termination of a drained node", () => {
+  /** Two empty nodes, of which the first is to go. `calls` lists the requests that would end an instance. */
+  function shrinking(around) {
+    const calls: string[] = [];
+    const record = (carryOut, args, name) => {
+      if (/^autoScaling\.(terminate|setUnhealthy)$/.test(name)) calls.push(name);
+      return around(carryOut, args, name);
+    };
+    const ports = (all) => aroundPortCalls(all, record);
+    return { calls, world: new Scaling({ instances: 2, group: { minSize: 1 }, ports }) };
+  }
+
+  it.each([
+    ["is awaited if Auto Scaling shows it after 20 s", 20, "drained"],
+    ["is given up if Auto Scaling does not show it within two minutes", 600, "held-off"],
+  ])("is requested only once, and %s", async (_, seconds, outcome) => {
+    const { world, calls } = shrinking((carryOut, _args, name) => {
+      if (name !== "autoScaling.terminate") return carryOut();
+      world.clock.in(seconds, carryOut);
+      return "done";
+    });
+    await world.until(() => calls.length > 0, 600);
+    expect(await world.finished(world.first, 150)).toBe(outcome);
+    expect(calls).toEqual(["autoScaling.terminate"]);
+    expect(world.node()?.eligible ?? false).toBe(outcome === "held-off");
   });
-  await world.until(() => world.members().length === 1);
-  expect(calls).toBe(1);
+
+  it.each([
+    ["protects the instance", (aws, id) => aws.protectInstances(GROUP, [id]), "is protected"],
+    ["raises the minimum", (aws) => aws.updateGroup(GROUP, { min: 2 }), "is at its minimum size"],
+    ["terminates the instance", (aws, id) => aws.terminateInstance(id, false), "is gone"],
+  ])("is not requested if somebody %s at the last moment", async (_, change, why) => {
+    let isChanged = false;
+    const { world, calls } = shrinking((carryOut, _args, name) => {
+      if (name === "autoScaling.group" && world.node()?.lastDrain && !isChanged) {
+        isChanged = true;
+        change(world.cluster.aws.autoScaling, world.first);
+      }
+      return carryOut();
+    });
+    await world.finished(world.first, 900);
+    expect([calls, (await world.record()).finished.why]).toEqual([
+      [],
+      expect.stringContaining(why),
+    ]);
+  });
 });
 
 it("drain-client removes no node that scale-pools has not asked for", async () => {

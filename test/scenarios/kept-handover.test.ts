@@ -382,8 +382,8 @@ outsideGate(() => {
 describe.each(["pause", "observe"] as const)("in the mode %s", (mode) => {
   it.each(
     gateRow([
-      ["", false],
       [", also if the function dies right after the termination", true],
+      ["", false],
     ]),
   )("Drover finishes the handover that it has begun, and nothing else%s", async (_, dies) => {
     const cluster = await KeptCluster.started();

@@ -56,6 +56,15 @@ describe("a node that an operator has drained", () => {
     expect(world.history(id).at(-1)).toMatch(/^finished, cancelled: somebody else has drained/);
   });
 
+  it("ends a replacement that healing has just requested", async () => {
+    const world = await attach(3);
+    const [id] = world.instances;
+    world.nomad.setDiskUsed(world.cluster.nodeId(id), 100);
+    await world.clock.until(() => world.history(id).join().includes("handed the node"), HOUR);
+    await world.drain(id);
+    expect([world.state(id), world.node(id)?.eligible]).toEqual(["running", false]);
+  });
+
   it("gets the restart that a runbook asks for, and stays ineligible", async () => {
     const world = await attach(3);
     const [id] = world.instances;
