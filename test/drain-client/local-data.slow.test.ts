@@ -1,4 +1,5 @@
 import { describe, expect, it } from "vitest";
+import { startSweeping } from "../helpers/launches.ts";
 import { Services } from "../helpers/services.ts";
 
 const PAIR = { id: "shop", count: 2, check: true };
@@ -96,4 +97,28 @@ it.each([
   const moves = await world.moves(world.askFor("Replace", { dryRun: true }));
   const blockers = moves.filter(({ blocker }) => blocker === "local-data");
   expect(blockers.map((move) => move.job)).toEqual(blocking);
+});
+
+const NOTES = { id: "notes", dockerVolumes: ["/srv/notes:/notes"] };
+
+it("a namespace that the token can't read blocks a replacement, since its jobs may have data", async () => {
+  const nomadToken = { node: "write", operator: "read", namespaces: { default: ["read-job"] } };
+  const world = await Services.atWork({ nomadToken }, { ...NOTES, namespace: "prod" });
+  world.askFor("Replace");
+  await world.clock.advance(120);
+  expect(world.node()).toMatchObject({ eligible: true, lastDrain: null });
+  expect((await world.record()).waiting.why).toContain("the Nomad token lacks read-job");
+});
+
+it("the inventory's data blocks the replacement of a down node that Nomad has forgotten", async () => {
+  const world = await Services.atWork({}, NOTES);
+  startSweeping(world, (ports) => ({ ...ports, hints: { send: async () => {} } }));
+  await world.clock.advance(600);
+  await world.cluster.breakAgent(world.first, "nomad");
+  await world.clock.advance(60);
+  world.nomad.purge(world.node());
+  world.askFor("Replace");
+  await world.clock.advance(300);
+  expect(world.lifecycleState()).toBe("InService");
+  expect((await world.record()).waiting.why).toContain("notes (group g) would leave its data");
 });

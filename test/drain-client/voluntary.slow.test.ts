@@ -3,6 +3,7 @@ import type { ConfigInput } from "../../core/contracts/config/index.ts";
 import { METRICS } from "../../core/contracts/names.ts";
 import { plusSeconds } from "../../local/clock.ts";
 import { TRAEFIK } from "../../local/ingress.ts";
+import { aroundPortCalls } from "../helpers/crash.ts";
 import { expectQueuesEmpty } from "../helpers/expect-drained.ts";
 import { Launches } from "../helpers/launches.ts";
 import { GROUP, Scenario } from "../helpers/scenario.ts";
@@ -98,11 +99,37 @@ describe("replacements and what stands in their way", () => {
       autoScaling().updateGroup(GROUP, { min: 6 });
       autoScaling().resumeProcesses(GROUP, ["Launch"]);
       recommend();
+      await waitsFor("fewer instances in service than its minimum size: 3 others are in service");
+      expect(scenario.node()).toMatchObject({ eligible: true, lastDrain: null });
       expect(await scenario.finished()).toBe("drained");
       expect(scenario.cluster.killed.map(({ instanceId }) => instanceId)).not.toContain(
         scenario.first,
       );
       expect(autoScaling().group(GROUP).members.size).toBe(6);
+    });
+
+    it("while an instance refresh is in progress", async () => {
+      // The model's refresh has no warm-up, and would terminate the first instance at once.
+      autoScaling().suspendProcesses(GROUP, ["InstanceRefresh"]);
+      autoScaling().refreshes.start(GROUP);
+      recommend();
+      await waitsFor(`an instance refresh of group ${GROUP} is in progress`);
+      expect(scenario.node()).toMatchObject({ eligible: true, lastDrain: null });
+      autoScaling().refreshes.cancel(GROUP);
+      expect(await scenario.finished()).toBe("drained");
+    });
+
+    it("while Auto Scaling does not list the group", async () => {
+      let isListed = false;
+      const unlisted = (carryOut, _args, name) =>
+        name === "autoScaling.group" && !isListed ? Promise.resolve(undefined) : carryOut();
+      const ports = (all) => aroundPortCalls(all, unlisted);
+      scenario = await Scenario.atWork({ group: SPOTS, policies: POLICIES, ports });
+      recommend();
+      await waitsFor("Auto Scaling does not know the node's group");
+      expect(scenario.node()).toMatchObject({ eligible: true, lastDrain: null });
+      isListed = true;
+      expect(await scenario.finished()).toBe("drained");
     });
 
     it("while Nomad has no leader", async () => {

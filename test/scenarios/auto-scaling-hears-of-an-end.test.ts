@@ -2,13 +2,17 @@
 import { afterEach, expect, it, vi } from "vitest";
 import { METRICS } from "../../core/contracts/names.ts";
 import { Fleet } from "../../local/aws/auto-scaling/fleet.ts";
+import { AwsError } from "../../local/aws/context.ts";
+import { aroundPortCalls } from "../helpers/crash.ts";
 import { KeptCluster } from "../helpers/kept-cluster.ts";
+import { LAUNCH_HOOK, Launches } from "../helpers/launches.ts";
+import { Scenario } from "../helpers/scenario.ts";
 import { SHIPPED, WholeCluster } from "../helpers/whole-cluster.ts";
 
 afterEach(() => vi.restoreAllMocks());
 
 /** Auto Scaling finds an instance that EC2 has ended only after five minutes. It still acts at once when it is told. */
-function noticeLate({ clock }: WholeCluster): void {
+function noticeLate({ clock }: WholeCluster | Scenario): void {
   const { lost } = Fleet.prototype;
   vi.spyOn(Fleet.prototype, "lost").mockImplementation(function (this: Fleet, group, member) {
     clock.in(300, () => lost.call(this, group, member));
@@ -55,6 +59,11 @@ it.each([
   ["a stopped client", "default", ({ ec2, id }) => ec2.stop(id)],
   ["a stopped server", "servers", ({ ec2, id }) => ec2.stop(id)],
   [
+    "an instance that Auto Scaling has terminated itself",
+    "default",
+    ({ world, id }) => world.aws.autoScaling.setInstanceHealth(id, false, false),
+  ],
+  [
     "an instance in the mode observe",
     "default",
     ({ world, ec2, id }) => {
@@ -78,6 +87,18 @@ it.each([
   expect(terminate).not.toHaveBeenCalled();
 });
 
+it("Drover does not report a stopped client that EC2 fails to list", async () => {
+  const unlisted = (carryOut, _args, name) =>
+    name === "compute.instance" ? Promise.resolve(undefined) : carryOut();
+  const world = await Scenario.atWork({ ports: (all) => aroundPortCalls(all, unlisted) });
+  noticeLate(world);
+  const { autoScaling, ec2 } = world.cluster.aws;
+  const terminate = vi.spyOn(autoScaling, "terminateInstance");
+  ec2.stop(world.first);
+  await world.clock.advance(60);
+  expect(terminate).not.toHaveBeenCalled();
+});
+
 it.each([
   ["holds nothing up", undefined, false],
   ["is followed by another attempt", 1, true],
@@ -89,4 +110,36 @@ it.each([
   await clock.advance(120);
   expect([world.nomad.node(node), isNoticed()]).toEqual([undefined, isToldInTheEnd]);
   expect([...world.counted]).not.toContain(METRICS.awsRefused);
+});
+
+it("a refused report is repeated only every 30 s", async () => {
+  const { world, id, ec2, clock } = await deployed();
+  const calls = new Set<number>();
+  vi.spyOn(world.aws.autoScaling, "terminateInstance").mockImplementation(() => {
+    calls.add(clock.now().getTime());
+    throw new AwsError("ScalingActivityInProgress", "a scaling activity is in progress");
+  });
+  ec2.terminate(id);
+  await clock.advance(50);
+  expect(calls.size).toBe(2);
+});
+
+it("the launch of a terminated instance is abandoned, at Drover's hook only", async () => {
+  const world = new Launches({
+    hooks: [LAUNCH_HOOK, { name: "inventory", transition: "launching" }],
+    policies: { launchHooks: [LAUNCH_HOOK.name] },
+    image: { bootSeconds: 300 },
+  });
+  const { clock } = world;
+  const { autoScaling, ec2 } = world.cluster.aws;
+  const id = world.launchOne();
+  await clock.advance(60);
+  const complete = vi.spyOn(autoScaling, "complete");
+  const terminate = vi.spyOn(autoScaling, "terminateInstance");
+  ec2.terminate(id);
+  await clock.advance(10);
+  expect(terminate).not.toHaveBeenCalled();
+  expect(complete.mock.calls.filter(([, result]) => result === "ABANDON")).toMatchObject([
+    [{ hook: LAUNCH_HOOK.name, instanceId: id }, "ABANDON"],
+  ]);
 });

@@ -64,3 +64,20 @@ it("leaves a living node alone that has only the name in common with the instanc
   expect(names()).toContain(host);
   expect((await scenario.history()).join()).not.toContain("removed node");
 });
+
+it("leaves a node in Consul whose host name another instance has taken", async () => {
+  const { scenario, host, names } = await joinedByHostName(true);
+  const { aws, consul } = scenario.cluster;
+  scenario.scaleIn();
+  await scenario.until(() => aws.ec2.get(scenario.first).state === "shutting-down");
+  const { id } = consul.members.agents.get(host);
+  consul.stopAgent(host);
+  const meta = { instance_id: "i-0b0b0b0b0b0b0b0b0" };
+  consul.startAgent({ id, name: host, meta, token: consul.managementToken });
+  await scenario.clock.advance(120);
+  const history = (await scenario.history()).join();
+  // The live agent would register again, so the catalog alone shows no removal.
+  expect(history).not.toContain("removed node");
+  expect(history).toContain(`now belongs to ${meta.instance_id}`);
+  expect(names()).toContain(host);
+});

@@ -32,6 +32,18 @@ function retire({ world, first }: KeptCluster, seconds: number) {
   world.aws.ec2.schedule(first, { code: "instance-retirement", notBefore });
 }
 
+it("a request launches a standby", async () => {
+  const cluster = await KeptCluster.started();
+  // A drain that drops its standby plans another at once. Without a delay of the messages, virtual time would stand still.
+  for (const queue of cluster.world.aws.sqs.queues()) {
+    const send = queue.send.bind(queue);
+    vi.spyOn(queue, "send").mockImplementation((body, seconds) => send(body, seconds || 1));
+  }
+  cluster.replace();
+  await cluster.world.clock.advance(20);
+  expect(cluster.standby).toBeDefined();
+});
+
 it.each(
   gateRow([
     ["a roll", (cluster) => cluster.roll()],
@@ -103,16 +115,57 @@ describe("the database is not stopped", () => {
     expectUntouched(cluster);
   });
 
-  outsideGate(() => {
-    it("if the node is released meanwhile", async () => {
-      const cluster = await KeptCluster.started();
-      cluster.replace();
-      await cluster.until(() => cluster.standby);
-      cluster.world.ask("Release Nodes", { nodes: [cluster.first] });
-      await cluster.ended(2);
-      expectUntouched(cluster);
-    });
+  it("if the node is released meanwhile, and no second standby launches", async () => {
+    const cluster = await KeptCluster.started();
+    cluster.replace();
+    await cluster.until(() => cluster.standby);
+    const launch = vi.spyOn(cluster.world.aws.ec2, "run");
+    cluster.world.ask("Release Nodes", { nodes: [cluster.first] });
+    await cluster.ended(2);
+    expectUntouched(cluster);
+    expect(launch).not.toHaveBeenCalled();
+  });
 
+  it("for a client that somebody attaches to the group before a release", async () => {
+    const cluster = await KeptCluster.started();
+    const { world, group, first } = cluster;
+    cluster.deploy(SLOW);
+    cluster.replace();
+    await cluster.until(() => cluster.standby);
+    // The model lacks AttachInstances.
+    const { members } = world.pool();
+    const [[id, member]] = members;
+    members.delete(id);
+    group.members.set(id, { ...member, group: group.name });
+    Object.assign(group, { maxSize: 3, desiredCapacity: 3 });
+    world.ask("Release Nodes", { nodes: [first] });
+    await world.clock.advance(180);
+    expect([cluster.host, cluster.gaps]).toEqual([first, []]);
+    expect([...group.members.keys()]).toEqual([first, id]);
+  });
+
+  it("if Auto Scaling terminates the failed replacement just before Drover does", async () => {
+    const join = { timeoutSeconds: 120, breaker: { abandons: 1 } };
+    const cluster = await KeptCluster.started({ pool: { join } });
+    const { autoScaling } = cluster.world.aws;
+    const terminate = autoScaling.terminateInstance.bind(autoScaling);
+    // The request for an instance that is terminating already decrements nothing.
+    const late = vi
+      .spyOn(autoScaling, "terminateInstance")
+      .mockImplementationOnce((id, decrement) => {
+        terminate(id, false);
+        return terminate(id, decrement);
+      });
+    cluster.deploy({ failure: { kind: "never-boots" } });
+    for (const runs of [1, 2]) {
+      cluster.replace();
+      await cluster.ended(runs, 600);
+    }
+    expect(late).toHaveBeenCalledWith(expect.any(String), true);
+    expectUntouched(cluster);
+  });
+
+  outsideGate(() => {
     it("for an instance that somebody adds after a restore", async () => {
       const cluster = await KeptCluster.started();
       cluster.restore();
@@ -321,4 +374,15 @@ outsideGate(() => {
     ])
       expect(said).toContain(text);
   });
+});
+
+it("a retirement in a full pool stops the database before Auto Scaling hears of the replacement", async () => {
+  const cluster = await KeptCluster.started({ neighbours: [{ id: "wiki", memoryMb: 35_000 }] });
+  const { nomad, clock } = cluster.world;
+  nomad.registerJob({ id: "others", memoryMb: 35_000 });
+  await clock.advance(30);
+  retire(cluster, 960);
+  await cluster.until(() => cluster.gaps.length > 0, 900);
+  expect(cluster.group.members.get(cluster.first).lifecycleState).toBe("InService");
+  expect(cluster.journal.join("\n")).not.toContain("told Auto Scaling to replace");
 });
