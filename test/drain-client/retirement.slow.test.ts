@@ -1,5 +1,5 @@
 // AWS retires an instance whose services fit on no other node.
-import { expect, it } from "vitest";
+import { expect, it, vi } from "vitest";
 import { addSeconds } from "../../core/contracts/util/time.ts";
 import { CLIENTS, extraDowntime, type Pool, twinPool } from "../helpers/twin-pool.ts";
 
@@ -91,4 +91,20 @@ it.each([
   schedule(pool, code);
   await pool.clock.advance(420);
   expect(pool.history().match(/drained the node|told Auto Scaling/)?.[0]).toBe("drained the node");
+});
+
+it("no terminate hook is awaited for an instance that is detached just before the request", async () => {
+  const pool = await twinPool({ jobs: () => [{ id: "wiki" }], isFull: true });
+  const { aws, clock, id } = pool;
+  const { autoScaling } = aws;
+  const setHealth = autoScaling.setInstanceHealth.bind(autoScaling);
+  const request = vi.spyOn(autoScaling, "setInstanceHealth").mockImplementation((...args) => {
+    autoScaling.group(CLIENTS).members.delete(id);
+    setHealth(...args);
+  });
+  schedule(pool);
+  await clock.advance(120);
+  expect(request).toHaveBeenCalled();
+  expect(pool.history()).not.toContain("drained at the terminate hook");
+  expect(pool.history()).toContain("a node may soon join or be uncordoned");
 });
