@@ -6,7 +6,7 @@ import { CODES, JOURNAL_SORT_KEY_PREFIX, ROTATIONS_PARTITION, TABLE } from "./ta
  */
 
 /** The `version` of package.json. Releases before 0.4.0 did not record theirs. */
-export const RELEASE = "0.12.0";
+export const RELEASE = "0.13.0";
 
 /** The format that this version writes. */
 export const FORMAT = 3;
