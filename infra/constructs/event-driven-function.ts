@@ -159,13 +159,13 @@ export class EventDrivenFunction extends Construct {
       "GetQueueUrl",
       "ListDeadLetterSourceQueues",
     ];
-    this.role.addToPolicy(
+    this.role.addToPrincipalPolicy(
       new PolicyStatement({
         actions: taking.map((action) => `sqs:${action}`),
         resources: works.map(([, { deadLetterQueue }]) => deadLetterQueue.queueArn),
       }),
     );
-    this.role.addToPolicy(
+    this.role.addToPrincipalPolicy(
       new PolicyStatement({
         actions: ["sqs:SendMessage"],
         resources: works.map(([, { queue }]) => queue.queueArn),
@@ -182,7 +182,9 @@ export class EventDrivenFunction extends Construct {
     const others = entries.filter(([, flow]) => flow !== this);
     const resources = others.map(([, { work }]) => work.queue.queueArn);
     if (resources.length === 0) return;
-    this.role.addToPolicy(new PolicyStatement({ actions: ["sqs:SendMessage"], resources }));
+    this.role.addToPrincipalPolicy(
+      new PolicyStatement({ actions: ["sqs:SendMessage"], resources }),
+    );
   }
 }
 
