@@ -13,7 +13,7 @@ import {
 } from "node:fs";
 import { rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
-import { dirname, join } from "node:path";
+import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { pathToFileURL } from "node:url";
 import { afterAll, describe, expect, it } from "vitest";
@@ -23,7 +23,7 @@ import { ACCOUNT, harmless, REGION, REPOSITORY } from "../machinery/processes.ts
 import { itDeploysAsPlanned } from "./deployments.ts";
 import { itKeepsVolumes } from "./kept-volume.ts";
 import { startLocal } from "./local-cluster.ts";
-import { copyRepository, npm, OF_NPM, pack, run } from "./tarball.ts";
+import { copyRepository, npm, PATH_WITH_THIS_NODE, pack, run } from "./tarball.ts";
 import { itCanBeUndone } from "./trial.ts";
 
 // With a space, as in many home folders.
@@ -36,7 +36,7 @@ const packed = pack(repository);
 /** A user's shell with Node 24, without credentials. */
 const SHELL = {
   ...harmless(process.env),
-  PATH: `${dirname(process.execPath)}:${OF_NPM.PATH}`,
+  PATH: PATH_WITH_THIS_NODE,
   HOME: root,
   AWS_REGION: REGION,
   AWS_EC2_METADATA_DISABLED: "true",

@@ -1,6 +1,6 @@
 import { execFile } from "node:child_process";
 import { cpSync, existsSync, mkdirSync } from "node:fs";
-import { join } from "node:path";
+import { dirname, join } from "node:path";
 import { promisify } from "node:util";
 import { REPOSITORY } from "../machinery/processes.ts";
 
@@ -24,8 +24,17 @@ export const OF_NPM = {
     .join(":"),
 };
 
-export const npm = (cwd: string, ...args: string[]) =>
-  run(cwd, OF_NPM, "npm", ...args, "--prefer-offline", "--no-audit");
+/** The user's PATH with Node 24 first. */
+export const PATH_WITH_THIS_NODE = `${dirname(process.execPath)}:${OF_NPM.PATH}`;
+
+const npmWith =
+  (env: NodeJS.ProcessEnv) =>
+  (cwd: string, ...args: string[]) =>
+    run(cwd, env, "npm", ...args, "--prefer-offline", "--no-audit");
+
+/** Runs on the machine's own Node. npm prefers the versions of dependencies that support that Node. */
+export const npm = npmWith(OF_NPM);
+export const npmOnThisNode = npmWith({ ...OF_NPM, PATH: PATH_WITH_THIS_NODE });
 
 /** Makes `<folder>/repository` a repository of the working tree, with changes that are not committed yet. */
 export async function copyRepository(folder: string): Promise<string> {

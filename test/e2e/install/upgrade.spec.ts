@@ -2,7 +2,7 @@
 import { mkdtempSync, readFileSync, writeFileSync } from "node:fs";
 import { rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
-import { dirname, join } from "node:path";
+import { join } from "node:path";
 import { afterAll, beforeAll, expect, it, onTestFinished } from "vitest";
 import { parse, stringify } from "yaml";
 import { DROVER_NOMAD_TOKEN } from "../../../local/nomad/access.ts";
@@ -20,7 +20,7 @@ import {
   sweepAs,
   trigger,
 } from "./stored-items.ts";
-import { OF_NPM } from "./tarball.ts";
+import { PATH_WITH_THIS_NODE as PATH } from "./tarball.ts";
 import { openAccount } from "./trial.ts";
 import { deployOver, inProject, installReleases } from "./two-releases.ts";
 
@@ -72,7 +72,6 @@ const WRITTEN_FIELDS = [
 ];
 
 const root = mkdtempSync(join(tmpdir(), "drover upgrade-"));
-const PATH = `${dirname(process.execPath)}:${OF_NPM.PATH}`;
 let releases: object[];
 beforeAll(async () => {
   releases = await installReleases(root);
