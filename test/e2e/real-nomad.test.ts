@@ -51,7 +51,7 @@ describe("the agent of a real Nomad client dies", () => {
     await nomad?.stop();
   });
 
-  it("and its instance is replaced when breaker, tolerance and budget allow it, and not before", async () => {
+  it("and its instance is replaced when breaker and tolerance allow it, also during a scale-in", async () => {
     const { aws } = world.cluster;
     const [, , leaving] = nomad.nodes;
     if (!leaving) throw new Error("there are three nodes");
@@ -72,24 +72,22 @@ describe("the agent of a real Nomad client dies", () => {
     await historyUntilOutcome(BRIEF, "recovered");
     await historyUntil(SICK, /^the restart of its agents failed.*status=1\/FAILURE/s);
     await historyUntil(SICK, /^waits: nomad-down since .*: the node has until .* to recover/);
-    await historyUntil(SICK, /^waits: the disruption budget of pool default is used up/);
-    expect(world.members()).toEqual(expect.arrayContaining([SICK, BRIEF]));
-    expect(world.lifecycleState(SICK)).toBe("InService");
+    await historyUntil(SICK, /^handed the node to drain-client to be replaced/);
+    expect(world.lifecycleState(LEAVING)).toBe("Terminating:Wait");
 
     await operator(nomad, "DELETE", `/v1/job/${PACK}`);
+    await historyUntilOutcome(LEAVING, "drained");
     await historyUntil(SICK, /^purged Nomad node/);
     console.info((await drover(["history", SICK])).stdout);
 
     const at = await times(SICK, {
       held: /too many nodes of pool default/,
       restarted: /^ordered a restart of nomad/,
-      full: /the disruption budget of pool default is used up/,
+      reserved: /^reserved a slot in the disruption budget of pool default/,
       replaced: /^handed the node to drain-client to be replaced/,
     });
-    const away = await times(LEAVING, { back: /^finished, recovered|^completed hook/ });
     expect(at.restarted).toBeGreaterThan(at.held);
-    expect(at.replaced).toBeGreaterThan(at.full);
-    expect(at.replaced).toBeGreaterThan(away.back);
+    expect(at.replaced).toBeGreaterThanOrEqual(at.reserved);
     expect(at.replaced - (await unwellSince())).toBeGreaterThanOrEqual(TOLERANCE_SECONDS * 1_000);
     expect(aws.runCommand.list().map(({ instanceId }) => instanceId)).toEqual([SICK]);
     const [next = "", ...others] = world.members().filter((id) => id !== BRIEF);
