@@ -15,6 +15,7 @@ import {
   S3Client,
 } from "@aws-sdk/client-s3";
 import { SecretsManagerClient } from "@aws-sdk/client-secrets-manager";
+import { ServiceQuotas } from "@aws-sdk/client-service-quotas";
 import { PutParameterCommand, SSMClient } from "@aws-sdk/client-ssm";
 import { expect, it, type TestContext, vi } from "vitest";
 import { copySoftware } from "../../../cli/commands/software.ts";
@@ -93,6 +94,10 @@ export async function openAccount(test: TestContext, root: string, PATH: string)
   const [port = 0] = await reservePorts(1);
   const emulator = await startMiniStack(processes, { port, folder: root });
   for (const name of Object.keys({ ...process.env, ...emulator })) vi.stubEnv(name, emulator[name]);
+  // MiniStack answers nobody for seconds while it handles its first request for a service that it lacks. The deployment's
+  // checks of the account would time out meanwhile.
+  const quota = new ServiceQuotas({}).getServiceQuota({ ServiceCode: "ec2", QuotaCode: "L-0" });
+  await expect(quota).rejects.toMatchObject({ $metadata: { httpStatusCode: 400 } });
   writeFileSync(join(root, "offline.mjs"), `${OFFLINE}\n${ADAPT_TEMPORARY_ASSEMBLIES}`);
   const NODE_OPTIONS = `--import ${pathToFileURL(join(root, "offline.mjs"))}`;
   return { ...emulator, PATH, NODE_OPTIONS, CDK_VALIDATION: "false" };
