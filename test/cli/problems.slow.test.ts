@@ -1,5 +1,5 @@
 import { readFileSync, writeFileSync } from "node:fs";
-import { PutCommand } from "@aws-sdk/lib-dynamodb";
+import { GetCommand, PutCommand } from "@aws-sdk/lib-dynamodb";
 import { afterAll, expect, it, vi } from "vitest";
 import { connectTable } from "../../cli/deployment.ts";
 import { checkProblems } from "../../cli/doctor/problems.ts";
@@ -45,6 +45,9 @@ it("status, the doctor and the console list the same problems, each with its cau
   ];
   const watch = { ...WATCH_ITEM, version: 1_000, lookedAt: new Date().toISOString(), credentials };
   await until(() => nomad.state.ofJob("default/it's $(web)")[0]?.events.length);
+  // The stack's first check of the credentials would overwrite the test's item.
+  const readWatch = new GetCommand({ TableName: table.table, Key: WATCH_ITEM });
+  await until(async () => (await table.documents.send(readWatch)).Item);
   await table.documents.send(new PutCommand({ TableName: table.table, Item: watch }));
 
   vi.stubEnv("AWS_ENDPOINT_URL_CLOUDWATCH", cloudWatch.address);
