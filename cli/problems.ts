@@ -64,7 +64,7 @@ export function readFromTable(table: TableConnection, now: Date): Reading {
   return { services, list };
 }
 
-/** Each problem with the command that addresses it, and one line about the sources that could not be read. */
+/** Each problem with the command that addresses it, and a line for each cause of the sources that could not be read. */
 export function problemItems({ problems, unread }: ProblemList): Block["items"] {
   const inOneLine = (command: string): string => plain(command).replace(/\s/g, " ");
   const items = problems.map((problem) => ({
@@ -78,6 +78,9 @@ export function problemItems({ problems, unread }: ProblemList): Block["items"] 
   }));
   // The block "Services" reports its own failure.
   const missing = unread.filter(({ title }) => title !== "Services");
-  const titles = missing.map(({ title }) => title.toLowerCase()).join(", ");
-  return missing[0] ? [...items, `Not known: ${titles}: ${missing[0].why}`] : items;
+  const gaps = [...Map.groupBy(missing, ({ why }) => why)].map(
+    ([why, some]) =>
+      `Not known: ${some.map(({ title }) => title.toLowerCase()).join(", ")}: ${why}`,
+  );
+  return [...items, ...gaps];
 }

@@ -34,6 +34,18 @@ export function printScreen(blocks: readonly Block[]): void {
   printLabelled(formatScreen(blocks), Object.fromEntries(styles));
 }
 
+/** The blocks by their titles in camel case, such as `inProgress`. Each item is an `Advice`, and a block without items has no tone. */
+export function screenJson(blocks: readonly Block[]): Record<string, object> {
+  const entries = blocks.map(({ title, items, tone }) => [
+    title.toLowerCase().replace(/ (.)/g, (_, letter: string) => letter.toUpperCase()),
+    {
+      tone: (items.length > 0 && tone) || null,
+      items: items.map((item) => (typeof item === "string" ? { text: item } : item)),
+    },
+  ]);
+  return Object.fromEntries(entries);
+}
+
 /**
  * Fits the blocks into 30 lines, or into as many characters in a terminal that is narrower than a pipe. The longest block shrinks first: its
  * items are truncated, then omitted and counted. Advice is shown whole or not at all.

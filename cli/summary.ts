@@ -4,9 +4,9 @@ import { readScalingGroup } from "../core/clients/aws/scaling-group.ts";
 import { jobName } from "../core/cluster/job-names.ts";
 import { selects } from "../core/contracts/config/group-names.ts";
 import type { Config } from "../core/contracts/config/index.ts";
-import { GroupName } from "../core/contracts/ids.ts";
 import { isInService, lifecycleOf } from "../core/contracts/lifecycle.ts";
 import { describeStaleHealth } from "../core/contracts/server-outage.ts";
+import { CONSEQUENCES, describeMode, type Modes } from "../core/contracts/stored/mode.ts";
 import type { ServerHealth } from "../core/contracts/stored/server-health.ts";
 import { faultsOf, hasFault } from "../core/contracts/stored/services.ts";
 import { TITLES } from "../core/contracts/stored/snapshots.ts";
@@ -15,20 +15,15 @@ import { counted, listed } from "../core/contracts/util/text.ts";
 import { secondsBetween } from "../core/contracts/util/time.ts";
 import { causeOf, type FailingNode } from "../views/failing-nodes.ts";
 import { formatDuration } from "../views/format.ts";
+import { groupsByOwnMode } from "../views/modes.ts";
 import type { Problem } from "../views/problems/problem.ts";
 import { describeVersions, serverProblems } from "../views/servers.ts";
 import { type Services, summaryOf } from "../views/services.ts";
 import { siteStateOf } from "../views/sites.ts";
 import { openClient } from "../views/sources/aws.ts";
 import { describeOverdueSweep } from "../views/sweep.ts";
-import { describeMode, type Modes } from "./modes.ts";
 
 /* The sentences of `drover status` about the mode, the servers, the nodes and the services. */
-
-const CONSEQUENCES: Readonly<Record<string, string>> = {
-  pause: "No node is drained, joined or repaired, and terminate hooks time out.",
-  observe: "Drover only records what it would do.",
-};
 
 /** The global mode, and the modes of the groups that differ from it. A pause comes first. */
 export function modeLines(modes: Modes, now: Date): string[] {
@@ -38,12 +33,9 @@ export function modeLines(modes: Modes, now: Date): string[] {
     const text = `${mode.replace(/^pause/, "PAUSED")}${where}`;
     return consequence ? `${text}. ${consequence}` : text;
   };
-  const groups = Object.keys(modes.item?.groups ?? {}).flatMap(
-    (name) => GroupName.safeParse(name).data ?? [],
+  const others = [...groupsByOwnMode(modes, now)].map(([mode, names]) =>
+    line(mode, ` in ${listed(names)}`),
   );
-  const others = [...Map.groupBy(groups, (name) => describeMode(modes, name, now))]
-    .filter(([mode]) => mode !== general)
-    .map(([mode, names]) => line(mode, ` in ${listed(names)}`));
   const isPause = (text: string): number => Number(text.startsWith("PAUSED"));
   return [line(general, ""), ...others].sort((a, b) => isPause(b) - isPause(a));
 }

@@ -89,7 +89,7 @@ export class ModelCluster {
     const made = this.aws.autoScaling.createGroup(groupInput(group));
     const ids = [...made.members.keys()];
     for (const id of ids) {
-      if (group.withoutNode?.includes(id)) continue;
+      if (group.areLaunching || group.withoutNode?.includes(id)) continue;
       if (group.image && !group.client) this.#startMachine(id, group.image);
       else this.#startPlainMachine(this.aws.ec2.get(id), group.client);
     }
@@ -231,6 +231,8 @@ export interface ClientGroup extends Omit<GroupInput, "desiredCapacity" | "insta
   readonly instances: number | readonly string[];
   /** @default one terminate hook, `drover-terminate`, with a heartbeat timeout of 300 s */
   readonly hooks?: readonly HookInput[];
+  /** The instances have yet to boot from `image`, and to pass the launch hooks. @default they are in service */
+  readonly areLaunching?: boolean;
   /** Instances whose agent never registers with Nomad. @default [] */
   readonly withoutNode?: readonly string[];
   /** What each agent is started with. @default the instance id, as the fingerprint finds it */
@@ -243,11 +245,23 @@ export interface ClientGroup extends Omit<GroupInput, "desiredCapacity" | "insta
   readonly image?: MachineImage;
 }
 
-/** The Auto Scaling group of a group of clients, its instances in service. */
-function groupInput({ instances, withoutNode, client, image, ...group }: ClientGroup): GroupInput {
+/** The Auto Scaling group of a group of clients. */
+function groupInput({
+  instances,
+  areLaunching,
+  withoutNode,
+  client,
+  image,
+  ...group
+}: ClientGroup): GroupInput {
   const launches =
     typeof instances === "number"
       ? Array.from({ length: instances }, () => ({}))
       : instances.map((id) => ({ id }));
-  return { hooks: [TERMINATE_HOOK], ...group, instances: launches };
+  const start = areLaunching && { running: false, pendingSeconds: 0 };
+  return {
+    hooks: [TERMINATE_HOOK],
+    ...group,
+    instances: launches.map((each) => ({ ...each, ...start })),
+  };
 }

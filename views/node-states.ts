@@ -1,6 +1,8 @@
 import { readScalingGroup } from "../core/clients/aws/scaling-group.ts";
 import { expandEntries } from "../core/contracts/config/group-names.ts";
 import { nodesOf } from "../core/contracts/config/groups.ts";
+import type { Config } from "../core/contracts/config/index.ts";
+import { isHybrid } from "../core/contracts/ids.ts";
 import { isInService, isTerminating, lifecycleOf } from "../core/contracts/lifecycle.ts";
 import { isFallback } from "../core/contracts/stored/node-item.ts";
 import { conditionNamed } from "../core/health/conditions.ts";
@@ -53,7 +55,7 @@ export function describeNodes(cluster: Cluster): DescribedNode[] {
     const view = {
       id,
       nomadId: row.nomad[0]?.id.slice(0, 8),
-      group,
+      group: group ?? siteGroupOf(row, cluster.config),
       zone: zones.get(id),
       state: stateOf(row, nomad.fresh !== undefined),
       consul: consul.fresh && row.consul.map(consulText).join(", "),
@@ -64,6 +66,14 @@ export function describeNodes(cluster: Cluster): DescribedNode[] {
     };
     return { ...row, disagreements, view };
   });
+}
+
+/** No Auto Scaling group lists the machines of a site, so Nomad's datacenter tells where each is. */
+function siteGroupOf({ node, nomad }: ComparedNode, { groups }: Config): string | undefined {
+  if (!isHybrid(node)) return undefined;
+  return groups.find(
+    ({ site, name, join }) => site && (join.datacenter ?? name) === nomad[0]?.datacenter,
+  )?.name;
 }
 
 function toAnswer<Value>(value: Value | undefined): Answer<Value> {
@@ -114,10 +124,12 @@ export function poolsOf({ config, sources }: Cluster, nodes: readonly DescribedN
       ({ group = "", instance }) => instance && groups.includes(group),
     );
     const inService = poolNodes.filter(({ instance }) => instance && isInService(instance));
-    const unavailable = inService.filter(
-      ({ view, record }) =>
-        !isFallback(record) && (view.state !== serving || (record && statusOf(record).holdsSlot)),
-    );
+    const unavailable = inService.filter(({ view, record, nomad: [node] }) => {
+      // A cordon that only steers placements takes no replica away.
+      const isSteered = view.state === "ineligible" && node?.cordon && node.cordon.by !== "unknown";
+      const isServing = view.state === serving || isSteered;
+      return !isFallback(record) && (!isServing || (record && statusOf(record).holdsSlot));
+    });
     const leaving = poolNodes.filter(({ instance }) => instance && isTerminating(instance));
     // A terminating node and its launching replacement count as one unavailable node.
     const away = unavailable.length + Math.max(leaving.length, size - inService.length);

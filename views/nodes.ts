@@ -82,6 +82,14 @@ export function consulText({ health, isExternal }: ConsulView): string {
   return health === "passing" ? "alive" : health;
 }
 
+/** Whether a Nomad node takes allocations, and which of Drover's passing cordons keeps it from that. */
+export function schedulingText({ isDraining, isEligible, cordon }: NomadView): string {
+  if (isDraining) return "draining";
+  if (cordon?.run) return `ineligible for run ${cordon.run}`;
+  if (cordon?.by === "rebalancing") return "ineligible for rebalancing";
+  return isEligible ? "eligible" : "ineligible";
+}
+
 /** A contradiction between two sources, or a leftover entry in one. */
 interface Disagreement {
   readonly kind: Kind;
@@ -145,6 +153,7 @@ const RULES = {
     newest?.status === "ready" &&
     !newest.isEligible &&
     !newest.isDraining &&
+    !newest.cordon &&
     "joined, but ineligible in Nomad",
   "leaving-but-eligible": ({ instance, nomad: [newest] }) =>
     instance &&

@@ -3,6 +3,7 @@ import { runProgress } from "../core/contracts/stored/run-progress.ts";
 import { CODES, PERSIST_BEFORE_ACTING, runPartition } from "../core/contracts/stored/table.ts";
 import { formatTime, TIMINGS } from "../core/contracts/util/time.ts";
 import { type DryRunPlan, planOf } from "./dry-run-plan.ts";
+import { type ShownRun, stateOf } from "./run-results.ts";
 import { openJournal, type TableConnection } from "./sources/table.ts";
 
 export type RunRow = Readonly<
@@ -10,7 +11,7 @@ export type RunRow = Readonly<
 >;
 
 /** A run as a table row. */
-export function runRow(run: RunItem): RunRow {
+export function runRow(run: ShownRun): RunRow {
   const { id, runbook, asked, askedAt } = run;
   // The end of an ARN names the caller.
   const by = String(asked?.by ?? "-").replace(/^arn:.*:/, "");
@@ -24,17 +25,17 @@ export function runRow(run: RunItem): RunRow {
   };
 }
 
-export function runStateOf(run: RunItem): string {
-  const { finished, asked } = run;
-  const state = finished ? `${finished.outcome}: ${finished.why}` : progressOf(run);
+export function runStateOf(run: ShownRun): string {
+  const { finished, stopped, asked } = run;
+  const state = finished || stopped ? `${stateOf(run)}: ${progressOf(run)}` : progressOf(run);
   if (!asked?.dryRun) return state;
   return finished?.outcome === "done" ? `dry run: ${finished.why}` : `dry run, ${state}`;
 }
 
 /** How a run has ended, or what it waits for. */
-export function progressOf(run: RunItem): string {
-  const { finished, waiting } = run;
-  if (finished) return finished.why;
+export function progressOf(run: ShownRun): string {
+  const { result, finished, waiting } = run;
+  if (finished) return (result ?? finished).why;
   const isOnlyProgress = waiting?.code === CODES.progress || waiting?.why === PERSIST_BEFORE_ACTING;
   const parts = [runProgress(run)?.text, !isOnlyProgress && waiting?.why].filter(Boolean);
   return `${parts.join("; ") || "begins"}${waiting?.detail ? `: ${waiting.detail}` : ""}`;

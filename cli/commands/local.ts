@@ -49,7 +49,7 @@ What Drover would tell people in Slack is printed here.
 
   groups:
     - name: nomad-clients
-      instances: [i-0123456789abcdef0, i-0123456789abcdef1]    # in service at the start
+      instances: [i-0123456789abcdef0, i-0123456789abcdef1]    # they join at the start 
       zones: [eu-central-1a, eu-central-1b]                    # default: one
       heartbeatTimeoutSeconds: 300      # of the launch hook and the terminate hook
       drain: { timeoutSeconds: 900 }    # the same fields as in Drover's configuration
@@ -155,7 +155,9 @@ async function serveLocal(options: LocalOptions): Promise<void> {
   const defaultConfig = options.real ? DEFAULT_LOCAL_CONFIG : SAMPLE_CONFIG;
   const config = options.config ? readLocalConfig(options.config) : defaultConfig;
   await announceWrites(real, config);
-  const stack = await startLocalStack({ config, port: options.port, real });
+  // Real servers have their clients already.
+  const joinsInstances = !options.real;
+  const stack = await startLocalStack({ config, port: options.port, real, joinsInstances });
   if (!real.nomad) registerSampleJobs(stack.cluster);
   // The console asks a real server only if --real names it, whatever else the shell has set.
   const realServerVariables = Object.entries(process.env).filter(([name]) =>

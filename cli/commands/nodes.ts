@@ -5,8 +5,15 @@ import { ENVIRONMENT } from "../../core/contracts/names.ts";
 import { describeVolume } from "../../core/health/kept-volumes.ts";
 import { explain, UserError } from "../../views/errors.ts";
 import { volumesOn } from "../../views/kept-volumes.ts";
-import { type ComparedNode, type Comparison, compareNodes, consulText } from "../../views/nodes.ts";
+import {
+  type ComparedNode,
+  type Comparison,
+  compareNodes,
+  consulText,
+  schedulingText,
+} from "../../views/nodes.ts";
 import { type Answer, answered, ask, notAsked } from "../../views/sources/answer.ts";
+import { withCordonOwners } from "../../views/sources/cordons.ts";
 import {
   type NomadView,
   readConsul,
@@ -182,7 +189,10 @@ async function readSources(
   const known = new Set<string>(
     answered(records)?.flatMap(({ nomadNodeId }) => (nomadNodeId ? [nomadNodeId] : [])),
   );
-  const nomad = await askServer("nomad", variables, (http) => readNomad(http, known));
+  const nomad = await askServer("nomad", variables, async (http) => {
+    const nodes = await readNomad(http, known);
+    return answered(records) ? withCordonOwners(nodes, table) : nodes;
+  });
   return { autoScaling, nomad, consul, records };
 }
 
@@ -213,9 +223,8 @@ function instanceText({
   return isHealthy ? lifecycleState : `${lifecycleState}, unhealthy`;
 }
 
-function nomadText({ status, isEligible, isDraining, nodePool }: NomadView): string {
-  const eligibility = isEligible ? "eligible" : "ineligible";
-  return [status, isDraining ? "draining" : eligibility, nodePool].join(", ");
+function nomadText(node: NomadView): string {
+  return [node.status, schedulingText(node), node.nodePool].join(", ");
 }
 
 function recordText({ flow, finished, waiting }: NonNullable<ComparedNode["record"]>): string {

@@ -1,9 +1,15 @@
 import { Command } from "commander";
 import { selects } from "../../core/contracts/config/group-names.ts";
-import { NEWS, type News } from "../../core/contracts/events/news.ts";
 import { counted } from "../../core/contracts/util/text.ts";
 import { formatTime } from "../../core/contracts/util/time.ts";
-import { type End, readOutcomes, type WithheldLine } from "../../views/sources/table.ts";
+import {
+  describeOutcome,
+  type End,
+  latestOf,
+  needsYou,
+  readOutcomes,
+  type WithheldLine,
+} from "../../views/outcomes.ts";
 import {
   configOption,
   type DeploymentOptions,
@@ -22,10 +28,12 @@ interface Options extends DeploymentOptions {
   readonly all?: boolean;
 }
 
-/** `drover outcomes`: how operations on nodes, rotations and runs have ended. */
+/** `drover outcomes`: how operations on nodes, rotations and runs have ended, and the retries and outages of jobs. */
 export function outcomesCommand(): Command {
   return new Command("outcomes")
-    .description("count how operations on nodes, rotations and runs ended, and list what needs you")
+    .description(
+      "count what Drover did about nodes, jobs, rotations and runs, and list what needs you",
+    )
     .option(
       "--since <duration>",
       "how far to look back, such as 90m, 24h or 7d, or a time in UTC",
@@ -39,8 +47,8 @@ export function outcomesCommand(): Command {
     .addHelpText(
       "after",
       `
-"drover status" shows what is in progress. A node, rotation or run that ended several times in the same way
-counts once, and is listed with the latest reason.
+"drover status" shows what is in progress. A node, job, rotation or run with the same outcome several times
+counts once, and has one row. A job's outcomes are its retries and its reported outages. Dry runs are left out.
 
 After a time in the mode observe, it also lists what Drover would have done, and sums that up. A week's report:
   drover outcomes --since 7d
@@ -77,8 +85,11 @@ function printEnds(finished: readonly End[], all = false): void {
     return;
   }
   const title = all ? "All outcomes" : "This needs you";
-  print(`\n${title} (drover history NAME or drover runs ID says more):`);
-  const rows = listed.map(({ at, name, outcome, why }) => [formatTime(at), name, outcome, why]);
+  print(`\n${title} (drover history NAME, drover services JOB or drover runs ID says more):`);
+  const rows = listed.map((end) => {
+    const why = end.reason ? `${end.why}. Reason: ${end.reason}` : end.why;
+    return [formatTime(end.at), end.name, describeOutcome(end), why];
+  });
   print(formatTable(["ended", "name", "outcome", "why"], rows));
 }
 
@@ -108,15 +119,7 @@ function printWithheld(lines: readonly WithheldLine[]): void {
   );
 }
 
-const NEWS_OF = { node: NEWS.Outcome, rotation: NEWS.Rotation, run: NEWS.Run } as const;
-
-/** Whether the outcome needs an operator's attention. */
-function needsYou({ kind, outcome }: End): boolean {
-  const news: Readonly<Record<string, News>> = NEWS_OF[kind];
-  return news[outcome]?.needsYou ?? false;
-}
-
-/** A table that counts the outcomes of each group's nodes, of rotations and of runs. */
+/** A table that counts the outcomes of each group's nodes, of jobs, of rotations and of runs. */
 function countTable(finished: readonly End[]): string {
   const byOutcome = Map.groupBy(latestOf(finished), ({ kind, group, outcome }) =>
     [group ? `${kind}s of ${group}` : `${kind}s`, outcome].join("\n"),
@@ -126,18 +129,4 @@ function countTable(finished: readonly End[]): string {
     return [...key.split("\n"), String(same.length), latest ? formatTime(latest) : ""];
   });
   return formatTable(["what", "outcome", "how many", "latest"], rows.sort());
-}
-
-/**
- * Keeps only the latest entry for each node, rotation or run and each outcome, since the sweep reports a lasting fault
- * again every hour.
- */
-function latestOf(finished: readonly End[]): End[] {
-  const latest = new Map<string, End>();
-  for (const end of finished) {
-    const key = [end.kind, end.name, end.outcome].join("\n");
-    latest.delete(key);
-    latest.set(key, end);
-  }
-  return [...latest.values()];
 }

@@ -1,5 +1,6 @@
 import { Command } from "commander";
 import { ROTATION_DETAIL_TYPE, ROTATION_SOURCE } from "../../core/contracts/names.ts";
+import { modeOf } from "../../core/contracts/stored/mode.ts";
 import {
   type RotationItem,
   rotationRequestRefusal,
@@ -20,6 +21,7 @@ import {
   findDeployment,
   tableOption,
 } from "../deployment.ts";
+import { readModes } from "../modes.ts";
 import { print } from "../output.ts";
 import { startWatchdog } from "../watchdog.ts";
 import { follow } from "./history.ts";
@@ -61,7 +63,9 @@ async function rotate(name: string, options: Options): Promise<void> {
   const [bus, connection] = [deployment.bus(), await deployment.table()];
   const record = await findRotation(name, connection);
   const { name: rotation } = record;
-  const why = dryRun ? undefined : rotationRequestRefusal(record, new Date());
+  const [{ item, configured = "act" }, now] = [await readModes(deployment, connection), new Date()];
+  const why =
+    !dryRun && rotationRequestRefusal(record, modeOf(item, undefined, now, configured), now);
   if (why) throw new UserError(`${rotation}: ${why} (drover history ${rotation} shows more)`);
   const journal = rotationJournal(connection, rotation, dryRun ? "dry-run" : "attempt");
   // Skip the existing entries, so that --follow shows only this request.

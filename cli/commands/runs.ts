@@ -1,16 +1,19 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { isDeepStrictEqual } from "node:util";
 import { Command, Option } from "commander";
-import { type Asked, runbookOf } from "../../core/contracts/events/runbooks.ts";
-import { GroupName, RunId } from "../../core/contracts/ids.ts";
-import { commandToEnd, type Mode, modeKeyOf, modeOf } from "../../core/contracts/stored/mode.ts";
+import type { Asked } from "../../core/contracts/events/runbooks.ts";
+import { RunId } from "../../core/contracts/ids.ts";
+import { commandToAct, describeMode } from "../../core/contracts/stored/mode.ts";
 import { type RunItem, withPairing } from "../../core/contracts/stored/run-item.ts";
+import { groupsHeldByMode } from "../../core/contracts/stored/run-modes.ts";
 import { runProgress } from "../../core/contracts/stored/run-progress.ts";
 import { plain } from "../../core/contracts/util/text.ts";
 import { formatTime } from "../../core/contracts/util/time.ts";
 import { ifUnreadable } from "../../core/engine/stored.ts";
 import { type DryRunPlan, outcomeOf } from "../../views/dry-run-plan.ts";
 import { explain, UserError } from "../../views/errors.ts";
+import { readRunNodes } from "../../views/run-nodes.ts";
+import { openRuns } from "../../views/run-results.ts";
 import {
   describeNotPickedUp,
   PICK_UP_SECONDS,
@@ -20,7 +23,7 @@ import {
 } from "../../views/runs.ts";
 import { ask } from "../../views/sources/answer.ts";
 import { type Journal, runJournal } from "../../views/sources/journals.ts";
-import { readRun, readRuns, type TableConnection } from "../../views/sources/table.ts";
+import { readRun, type TableConnection } from "../../views/sources/table.ts";
 import {
   configOption,
   type Deployment,
@@ -29,8 +32,9 @@ import {
   tableOption,
 } from "../deployment.ts";
 import { formatRows, formatTable } from "../format-table.ts";
-import { describeMode, readModes } from "../modes.ts";
+import { readModes } from "../modes.ts";
 import { print, printError, showStatusLine } from "../output.ts";
+import { readWaits } from "../request-waits.ts";
 import { startWatchdog } from "../watchdog.ts";
 import { hang, wrapMessage } from "../wrap.ts";
 import { follow } from "./history.ts";
@@ -72,7 +76,7 @@ async function runs(id: string | undefined, options: Options): Promise<void> {
   if (id && options.follow) return followRun(deployment, id, options);
   const connection = await deployment.table();
   if (id) return showRun(connection, id, options);
-  const all = await readRuns(connection);
+  const all = await openRuns(connection).all();
   if (options.json) return print(JSON.stringify(all.map(withPairing), null, 2));
   if (all.length === 0) return print("nobody has started a runbook");
   const columns = {
@@ -118,15 +122,15 @@ async function showRun(
   id: string,
   { json = false, journal = false }: Options,
 ): Promise<void> {
-  const run = await readRun(connection, id);
+  const run = await openRuns(connection).one(id);
   if (!run) throw new UserError(`there is no run ${id}: drover runs lists them`);
   if (json) print(JSON.stringify(withPairing(run)));
   else {
     print(describeRequest(run));
     const plan = await readPlan(connection, run);
     if (plan && !journal) return print(formatPlan(plan));
-    const nodes = plan ? [] : (run.nodes ?? []);
-    for (const { nodeId, state = "asked" } of nodes) print(`  ${nodeId}  ${state}`);
+    for (const { nodeId, detail } of plan ? [] : await readRunNodes(connection, run))
+      print(`  ${nodeId}  ${detail}`);
     printOutcome(run);
     print(`${plan ? formatPlan(plan) : runStateOf(run)}\n`);
   }
@@ -155,7 +159,7 @@ interface SentRequest {
 const ACCEPT_TIMEOUT_SECONDS = 20;
 
 /**
- * Waits until Drover has accepted a request. If the table can't be read, that is only reported, and the request stays valid.
+ * Waits until Drover has accepted a request, and says what it has to wait for. If the table can't be read, that is only reported, and the request stays valid.
  * @throws {UserError} if Drover refuses the request.
  */
 export async function checkAccepted(
@@ -166,15 +170,18 @@ export async function checkAccepted(
   const answer = await ask(async () => {
     const connection = await deployment.table();
     const run = await waitForRun(connection, id, ACCEPT_TIMEOUT_SECONDS, expected);
-    return { run, modeBlocks: await describeModeBlocks(deployment, connection, run) };
+    const modeBlocks = await describeModeBlocks(deployment, connection, run);
+    const waits = modeBlocks[0] ? modeBlocks : await readWaits(connection, run, deployment.config);
+    return { run, waits };
   });
   if (answer.kind === "failed")
     printError(`can't tell whether Drover has accepted the request: ${explain(answer.error)}`);
   if (answer.kind !== "said") return;
-  const { run, modeBlocks } = answer.value;
+  const { run, waits } = answer.value;
   checkSameRequest(run, expected);
   if (run.finished?.outcome === "refused") throw endedError(run.finished);
-  for (const block of modeBlocks) printError(block);
+  for (const text of waits) printError(text);
+  if (run.runbook === "Stop Run" && run.finished) printError(run.finished.why);
 }
 
 /**
@@ -278,23 +285,16 @@ function endedError({ outcome, why }: NonNullable<RunItem["finished"]>): UserErr
 async function describeModeBlocks(
   deployment: Deployment,
   connection: TableConnection,
-  { runbook, finished, asked, nodes = [] }: RunItem,
+  run: RunItem,
 ): Promise<string[]> {
-  const action = runbookOf(runbook)?.asks?.action;
-  if (finished || asked?.dryRun || !action || action === "diagnose") return [];
+  if (run.finished || run.asked?.dryRun) return [];
   const modes = await readModes(deployment, connection).catch(ifUnreadable(undefined));
   if (!modes) return [];
   const now = new Date();
-  const unfinishedGroups = nodes.filter(({ isOver }) => !isOver).map(({ group }) => group);
-  const groups = new Set(unfinishedGroups.concat(GroupName.safeParse(asked?.group).data ?? []));
-  return [...groups].flatMap((group) => {
-    const modeIn = (of?: GroupName): Mode => modeOf(modes.item, of, now, modes.configured ?? "act");
-    if (modeIn(group) === "act") return [];
-    const isGroupMode =
-      modeIn() !== "pause" && modes.item?.groups?.[modeKeyOf(modes.item, group)] !== undefined;
-    const fix = commandToEnd(modeIn(group), isGroupMode ? group : undefined);
-    return `the mode blocks the run: ${group} is in ${describeMode(modes, group, now)}. To let the run continue: ${fix}`;
-  });
+  return groupsHeldByMode(run, modes, now).map(
+    (group) =>
+      `the mode blocks the run: ${group} is in ${describeMode(modes, group, now)}. To let the run continue: ${commandToAct(modes, group, now)}`,
+  );
 }
 
 /** Waits for the end of a dry run, so that its result can be printed before its steps. */

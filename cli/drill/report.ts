@@ -4,13 +4,9 @@ import type { Command } from "commander";
 import { quote, redact } from "../../core/contracts/util/text.ts";
 import { addSeconds } from "../../core/contracts/util/time.ts";
 import { explain, UserError } from "../../views/errors.ts";
+import { readOutcomes } from "../../views/outcomes.ts";
 import { openJournals } from "../../views/sources/journals.ts";
-import {
-  readOutcomes,
-  readRuns,
-  readUnfinished,
-  type TableConnection,
-} from "../../views/sources/table.ts";
+import { readRuns, readUnfinished, type TableConnection } from "../../views/sources/table.ts";
 import { doctorCommand } from "../commands/doctor.ts";
 import { statusCommand } from "../commands/status.ts";
 import type { Configured } from "../deployment.ts";

@@ -15,7 +15,8 @@ import { dryRunFailure, rotationJournal, runJournal } from "../../views/sources/
 import { polled, type Source } from "../../views/sources/source.ts";
 import { readRun } from "../../views/sources/table.ts";
 import type { Cluster } from "../../views/sources/watch.ts";
-import { type Entry, lineOf, planTables } from "./pages.ts";
+import { type Entry, lineOf } from "./pages.ts";
+import { planTables } from "./runs.ts";
 import type { DryRun, Setup } from "./view.ts";
 
 /** The forms of all runbooks, with the fields that `drover run` has. The console names the runs itself. */
@@ -117,7 +118,7 @@ export class Actions {
           id,
           lines,
           state: "passed",
-          why: `${run?.nodes ? `${why}. ` : ""}Nothing was changed. This is what would happen:`,
+          why: `${rotation ? "" : `${why}. `}Nothing was changed. This is what would happen:`,
         };
       if ((!run || outcome) && Date.now() - at > PICK_UP_SECONDS * 1_000) {
         return {

@@ -2,18 +2,29 @@ import type { ApiHttp } from "../../core/clients/http/api.ts";
 import { createAllocations } from "../../core/clients/nomad/allocations.ts";
 import { type HostUsage, readHostUsage, type Usage } from "../../core/clients/nomad/host-usage.ts";
 import { entryOf } from "../../core/contracts/config/group-names.ts";
-import { InstanceId, NodeId, NomadNodeId } from "../../core/contracts/ids.ts";
+import { GroupName, InstanceId, NodeId, NomadNodeId } from "../../core/contracts/ids.ts";
 import { isInService } from "../../core/contracts/lifecycle.ts";
+import { CONSEQUENCES, describeMode, modeOf } from "../../core/contracts/stored/mode.ts";
 import { counted } from "../../core/contracts/util/text.ts";
 import { UserError } from "../../views/errors.ts";
+import { modesOf } from "../../views/modes.ts";
 import { type DescribedNode, describeNodes } from "../../views/node-states.ts";
-import { BETWEEN, consulText } from "../../views/nodes.ts";
+import { BETWEEN, consulText, schedulingText } from "../../views/nodes.ts";
 import { openJournals } from "../../views/sources/journals.ts";
 import { askServer } from "../../views/sources/servers.ts";
 import { polled, Source } from "../../views/sources/source.ts";
 import { readRecord } from "../../views/sources/table.ts";
 import type { Cluster } from "../../views/sources/watch.ts";
-import { action, card, link, type OpenPage, time, timeline, timelineCard } from "./pages.ts";
+import {
+  action,
+  card,
+  link,
+  type OpenPage,
+  pathOf,
+  time,
+  timeline,
+  timelineCard,
+} from "./pages.ts";
 import type { Cell, Page, Section } from "./view.ts";
 
 const NODE_ACTIONS = {
@@ -62,7 +73,7 @@ export function nodePage(cluster: Cluster, id: string): OpenPage {
     async (http, node) => (await readHostUsage(http, node)) ?? null,
   );
 
-  function show(nodes: readonly DescribedNode[]): Page {
+  function show(nodes: readonly DescribedNode[], now: Date): Page {
     const {
       view,
       instance,
@@ -105,7 +116,7 @@ export function nodePage(cluster: Cluster, id: string): OpenPage {
       title: id,
       about: view
         ? [view.group ?? "Outside Drover's groups", view.zone].filter(Boolean).join(" · ")
-        : "No source lists this node now.",
+        : describeUnlisted(cluster),
       node: view && { ...view, contradictions: all.map(({ text }) => text) },
       actions:
         instanceId && isClient
@@ -141,9 +152,13 @@ export function nodePage(cluster: Cluster, id: string): OpenPage {
         column(
           "Nomad",
           sources.nomad,
-          nomad.map(({ id, status, isDraining, isEligible, nodePool }, age) => {
+          nomad.map((node, age) => {
+            const { id, status, nodePool, cordon } = node;
             const ID = { text: id.slice(0, 8), href: nomadUi && `${nomadUi}/ui/clients/${id}` };
-            const Scheduling = isDraining ? "draining" : isEligible ? "eligible" : "ineligible";
+            const Scheduling = {
+              text: schedulingText(node),
+              href: cordon?.run && pathOf("runs", cordon.run),
+            };
             return age === 0
               ? { Status: status, Scheduling, Pool: nodePool, ID }
               : { [`Older, ${status}`]: ID };
@@ -163,10 +178,33 @@ export function nodePage(cluster: Cluster, id: string): OpenPage {
           },
         ]),
       ],
-      sections: [loadCard(load), allocationsCard(allocations, nomadUi), timelineCard(history)],
+      sections: [
+        ...modeCards(cluster, view?.group, now),
+        loadCard(load),
+        allocationsCard(allocations, nomadUi),
+        timelineCard(history),
+      ],
     };
   }
   return { sources: [ec2, stored, load, allocations, history], show };
+}
+
+function describeUnlisted({ sources: { groups, nomad, consul, work } }: Cluster): string {
+  const isRead = [groups, nomad, consul, work].every(
+    ({ state }) => state.state === "live" || state.state === "not-asked",
+  );
+  return isRead ? "No source lists this node now." : "Not known: some sources have not answered.";
+}
+
+/** Says so if the mode of the node's group keeps Drover from acting. */
+function modeCards({ sources, config }: Cluster, name: string | undefined, now: Date): Section[] {
+  const [control, group] = [sources.control.fresh, GroupName.safeParse(name).data];
+  if (!control || !group) return [];
+  const modes = modesOf(control, config);
+  const mode = modeOf(modes.item, group, now, modes.configured ?? config.mode);
+  if (mode === "act") return [];
+  const note = `${group} is in the mode ${describeMode(modes, group, now)}. ${CONSEQUENCES[mode]}`;
+  return [{ title: "Mode", badge: { text: mode, tone: "warn" }, note }];
 }
 
 function loadCard(source: Source<HostUsage | null>): Section {

@@ -1,23 +1,16 @@
 import { parseMessage, UnparsableMessage } from "../../core/contracts/events/messages.ts";
 import type { RunbookName } from "../../core/contracts/events/runbooks.ts";
-import { NodeId, RunId } from "../../core/contracts/ids.ts";
-import type { RunItem } from "../../core/contracts/stored/run-item.ts";
-import { isBlocked } from "../../core/contracts/stored/run-item.ts";
-import { runProgress } from "../../core/contracts/stored/run-progress.ts";
+import { NodeId } from "../../core/contracts/ids.ts";
 import { counted, oneLine } from "../../core/contracts/util/text.ts";
-import type { DryRunPlan } from "../../views/dry-run-plan.ts";
-import { outcomeOf } from "../../views/dry-run-plan.ts";
 import { tabulate } from "../../views/format.ts";
 import type { DescribedNode } from "../../views/node-states.ts";
 import { rotationRow, watchedRow } from "../../views/rotations.ts";
-import { progressOf, readPlan, runRow } from "../../views/runs.ts";
 import { peekDeadLetters } from "../../views/sources/dead-letters.ts";
-import { type Journal, openJournals, runJournal } from "../../views/sources/journals.ts";
+import { type Journal, openJournals } from "../../views/sources/journals.ts";
 import { polled, type Source } from "../../views/sources/source.ts";
-import { readRun } from "../../views/sources/table.ts";
 import type { Cluster } from "../../views/sources/watch.ts";
 import { UNPLACED_COLUMNS, unplacedJobs } from "../../views/unplaced.ts";
-import type { Action, Cell, Line, Page, Section, Table, Text, Tone } from "./view.ts";
+import type { Action, Cell, Line, Page, Section, Text, Tone } from "./view.ts";
 
 /** A page that a browser has open. */
 export interface OpenPage {
@@ -44,6 +37,8 @@ const TONES: Readonly<Record<string, Tone>> = {
   rotated: "ok",
   lives: "ok",
   running: "busy",
+  requested: "busy",
+  stopping: "warn",
   stopped: "warn",
   incomplete: "warn",
   "taken-back": "warn",
@@ -52,7 +47,7 @@ const TONES: Readonly<Record<string, Tone>> = {
   expired: "bad",
   dead: "bad",
 };
-const badge = (text: string): Text => ({ text, tone: TONES[text] ?? "idle" });
+export const badge = (text: string): Text => ({ text, tone: TONES[text] ?? "idle" });
 
 /**
  * A card with the answer of a source, or with why there is none.
@@ -70,10 +65,20 @@ export function card(source: Source<unknown>, section: Section, ifNothing = ""):
   if (state === "live") return isEmpty ? { ...section, note: ifNothing } : section;
   if (state === "not-asked") return { title: section.title, note: `Not asked, because ${why}.` };
   if (!asOf) return { title: section.title, note: why };
+  return stale(section, asOf);
+}
+
+/** A card with old data: it says how old, and has nothing green. */
+export function stale({ facts = [], table, ...section }: Section, asOf: number): Section {
+  const grey = (cell: Cell): Cell =>
+    typeof cell === "object" && "tone" in cell && cell.tone === "ok"
+      ? { ...cell, tone: "idle" }
+      : cell;
   return {
     ...section,
     badge: { text: "stale", tone: "warn" },
-    facts: [["As of", { at: asOf }], ...(section.facts ?? [])],
+    facts: [["As of", { at: asOf }], ...facts.map(([name, value]) => [name, grey(value)] as const)],
+    table: table && { ...table, rows: table.rows.map((row) => row.map(grey)) },
   };
 }
 
@@ -110,23 +115,6 @@ export function timelineCard(source: Source<Line[]>): Section {
   );
 }
 
-/** Runs as a table, the latest first. */
-export function runsTable(runs: readonly RunItem[]): Table {
-  const rows = runs.toReversed().map((run) => {
-    const { runbook, by, reason } = runRow(run);
-    return [
-      link("runs", run.id),
-      badge(run.finished?.outcome ?? "running"),
-      runbook,
-      reason,
-      by,
-      time(run.askedAt),
-      progressCell(run),
-    ];
-  });
-  return { head: ["Run", "State", "Runbook", "Reason", "By", "Asked", "Progress"], rows };
-}
-
 /** The jobs that Nomad can't place; null if there are none. */
 export function unplacedCard({ sources: { control } }: Cluster, now: Date): Section | null {
   const { rows: jobs, note } = unplacedJobs(control.value?.capacity, now);
@@ -138,122 +126,6 @@ export function unplacedCard({ sources: { control } }: Cluster, now: Date): Sect
     note,
     table: { head: titles, rows, hasAdvice: true },
   });
-}
-
-function progressCell(run: RunItem): Cell {
-  const progress = run.finished ? undefined : runProgress(run);
-  return progress ? { ...progress, text: progressOf(run) } : progressOf(run);
-}
-
-/** The moves of a dry run, and the repairs. A table without rows is left out. */
-export function planTables({ head, rows, repairs }: Omit<DryRunPlan, "verdict">): Table[] {
-  const tables = [
-    {
-      head: head.map((title) => title.replace(/^./, (first) => first.toUpperCase())),
-      rows: rows.map((row) => head.map((_title, column) => row[column] ?? "-")),
-    },
-    { head: ["Blocker", "To unblock"], rows: repairs },
-  ];
-  return tables.filter((table) => table.rows.length > 0);
-}
-
-/** The latest runs. */
-export function runsPage({ sources: { runs } }: Cluster): OpenPage {
-  const latest = (isDry: boolean, most: number) =>
-    runsTable(
-      (runs.value ?? []).filter(({ asked }) => Boolean(asked?.dryRun) === isDry).slice(-most),
-    );
-  const show = () => ({
-    title: "Runs",
-    about: "Who asked for which runbook, why, and what became of it.",
-    actions: [action("Start a runbook", "Diagnose Nodes", {})],
-    sections: [
-      card(
-        runs,
-        { title: "Latest runs", table: latest(false, 100) },
-        "Nobody has started a runbook.",
-      ),
-      card(
-        runs,
-        { title: "Latest dry runs", table: latest(true, 10) },
-        "Nobody has made a dry run.",
-      ),
-    ],
-  });
-  return { sources: [], show };
-}
-
-/** A run: who, why, its nodes, and what is left. */
-export function runPage({ table }: Cluster, id: string): OpenPage {
-  const runId = RunId.safeParse(id).data;
-  let plan: DryRunPlan | undefined;
-  const stored = polled("The run", 1, async () => {
-    const run = await readRun(table, id);
-    plan ??= run && (await readPlan(table, run));
-    return run ?? null;
-  });
-  const history = timeline(() => (runId ? [runJournal(table, runId)] : []));
-  function show(): Page {
-    const run = stored.value;
-    if (!run)
-      return {
-        title: id,
-        about: "Run",
-        sections: [
-          card(
-            stored,
-            { title: "Request" },
-            "Drover has no such run. A new one appears here within seconds.",
-          ),
-        ],
-      };
-    const { nodes: _nodes, id: _id, dryRun, ...asked } = run.asked ?? {};
-    const state = run.finished?.outcome ?? "running";
-    const outcome = outcomeOf(run);
-    const rows = (run.nodes ?? []).map((node) => {
-      const ended = node.hasFailed ? "incomplete" : "done";
-      const stage = isBlocked(node) ? "blocked" : node.isOver ? ended : state;
-      return [link("nodes", node.nodeId), badge(stage), node.group, node.state ?? "asked"];
-    });
-    return {
-      title: id,
-      about: `${run.runbook}${dryRun ? ", as a dry run" : ""}`,
-      actions: [
-        ...(state === "running" ? [action("Stop", "Stop Run", { run: id })] : []),
-        ...(state === "stopped" ? [action("Continue", "Continue Run", { run: id })] : []),
-      ],
-      columns: [
-        card(stored, {
-          title: "State",
-          badge: badge(state),
-          facts: [
-            ["Progress", progressCell(run)],
-            ["Asked", time(run.askedAt)],
-            ["Event", run.eventId],
-          ],
-        }),
-        {
-          title: "Request",
-          facts: Object.entries(asked).map(([name, value]) => [name, String(value)]),
-        },
-      ],
-      sections: [
-        ...(plan ? planTables(plan) : []).map((table, index) => ({
-          title: index ? "Repairs" : "Plan",
-          table,
-        })),
-        ...(outcome ? planTables({ ...outcome, repairs: [] }) : []).map((table) => ({
-          title: "Outcome",
-          table,
-        })),
-        ...(rows.length > 0
-          ? [{ title: "Nodes", table: { head: ["Node", "State", "Group", "Detail"], rows } }]
-          : []),
-        timelineCard(history),
-      ],
-    };
-  }
-  return { sources: [stored, history], show };
 }
 
 /** All rotations and watched credentials, or one rotation with its timeline. */

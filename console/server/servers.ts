@@ -15,7 +15,17 @@ import {
 import { firstStartJournal } from "../../views/sources/journals.ts";
 import { polled, type Source } from "../../views/sources/source.ts";
 import { type Cluster, sweepFallback } from "../../views/sources/watch.ts";
-import { action, card, type OpenPage, pathOf, timeline, timelineCard } from "./pages.ts";
+import { describeOverdueSweep } from "../../views/sweep.ts";
+import {
+  action,
+  card,
+  type OpenPage,
+  pathOf,
+  stale,
+  time,
+  timeline,
+  timelineCard,
+} from "./pages.ts";
 import type { Cell, Section } from "./view.ts";
 
 /** The raft members of Nomad, Consul and Vault, and how many of them may still fail. */
@@ -44,7 +54,7 @@ function healthCard(source: Source<{ last?: ServerHealth }>, { records }: Cluste
   const title = "Health";
   const health = source.value?.last;
   if (!health) return card(source, { title }, "Drover has not checked the servers yet.");
-  const stale = describeStaleHealth(health, new Date());
+  const whyStale = describeStaleHealth(health, new Date());
   const rows = health.servers.map(({ instanceId, lifecycleState, problem, agents }): Cell[] => {
     const record = records.get(instanceId);
     return [
@@ -59,16 +69,20 @@ function healthCard(source: Source<{ last?: ServerHealth }>, { records }: Cluste
       (record && statusOf(record).activity !== "none" && record.waiting?.why) || "",
     ];
   });
-  return card(source, {
+  const section: Section = {
     title,
-    ...(stale && { badge: { text: "out of date", tone: "bad" } }),
-    note: stale ?? health.products.flatMap(({ why }) => why ?? []).join(". "),
-    facts: [
-      ["As of", { at: health.at.getTime() }],
-      ["Versions", describeVersions(health) || "not known"],
-    ],
+    note: whyStale ?? health.products.flatMap(({ why }) => why ?? []).join(". "),
+    facts: [["Versions", describeVersions(health) || "not known"]],
     table: { head: ["Server", "Machine", ...KINDS.map((kind) => TITLES[kind]), "Waits for"], rows },
-  });
+  };
+  const shown = asOf(section, health.at, Boolean(source.fresh && !whyStale));
+  return whyStale ? { ...shown, badge: { text: "out of date", tone: "bad" } } : shown;
+}
+
+/** A card with what one of Drover's functions saw at that time. */
+function asOf(section: Section, at: Date, isCurrent: boolean): Section {
+  if (!isCurrent) return stale(section, at.getTime());
+  return { ...section, facts: [["As of", time(at)], ...(section.facts ?? [])] };
 }
 
 function serversCard(cluster: Cluster, kind: ServerKind): Section {
@@ -76,14 +90,13 @@ function serversCard(cluster: Cluster, kind: ServerKind): Section {
   const { title, why = "" } = source.state;
   if (NO_LEADER.test(why)) return { title, badge: { text: "no leader", tone: "bad" }, note: why };
   const sweep = sweepFallback(cluster, kind);
+  if (source.value?.length === 0)
+    return card(source, { title }, "This Vault does not store its data in Raft.");
   if (!sweep?.servers)
     return card(source, { title, note: why, ...(source.value && membersOf(source.value)) });
-  return {
-    title,
-    ...membersOf(sweep.servers),
-    note: `This is what Drover's last sweep saw. This machine can't ask Nomad: ${why}`,
-    facts: [["As of", { at: sweep.at.getTime() }]],
-  };
+  const note = `This is what Drover's last sweep saw. This machine can't ask Nomad: ${why}`;
+  const isCurrent = cluster.sources.control.fresh && !describeOverdueSweep(sweep, new Date());
+  return asOf({ title, ...membersOf(sweep.servers), note }, sweep.at, Boolean(isCurrent));
 }
 
 function membersOf(

@@ -1,11 +1,10 @@
-import { isHybrid } from "../../core/contracts/ids.ts";
 import type { DescribedNode } from "../../views/node-states.ts";
 import { siteStateOf } from "../../views/sites.ts";
 import type { Cluster } from "../../views/sources/watch.ts";
 import { describeOverdueSweep } from "../../views/sweep.ts";
 import type { Site } from "./view.ts";
 
-/** The sites outside AWS. No Auto Scaling group lists their machines, so Nomad's datacenter tells where each is. */
+/** The sites outside AWS. */
 export function sitesOf(
   { config, sources }: Cluster,
   nodes: readonly DescribedNode[],
@@ -17,9 +16,7 @@ export function sitesOf(
     .filter(({ site }) => site)
     .map(({ name: group, join: { datacenter: name = group, nodePool } }) => {
       const report = reports?.find((each) => each.name === name);
-      const own = nodes.filter(
-        (row) => isHybrid(row.node) && (row.group === group || row.nomad[0]?.datacenter === name),
-      );
+      const own = nodes.filter(({ view }) => view.group === group);
       return {
         name,
         nodePool,

@@ -1,10 +1,11 @@
-import { modeOf } from "../../core/contracts/stored/mode.ts";
+import { describeMode, type Modes, modeOf } from "../../core/contracts/stored/mode.ts";
 import { hasFault } from "../../core/contracts/stored/services.ts";
 import { counted } from "../../core/contracts/util/text.ts";
+import { groupsByOwnMode, modesOf } from "../../views/modes.ts";
 import type { DescribedNode } from "../../views/node-states.ts";
 import { findProblems, shortages } from "../../views/problems/find.ts";
 import type { Subject } from "../../views/problems/problem.ts";
-import type { Cluster } from "../../views/sources/watch.ts";
+import { type Cluster, sourceStates } from "../../views/sources/watch.ts";
 import { sweepProblems } from "../../views/sweep.ts";
 import { unplacedJobs } from "../../views/unplaced.ts";
 import { action, pathOf } from "./pages.ts";
@@ -26,14 +27,15 @@ export function statusOf(
       ...(subject && linkTo(subject, config.region)),
     }));
   const control = sources.control.value;
-  const mode = control ? modeOf(control.mode, undefined, now, config.mode) : "unknown";
+  const modes = sources.control.fresh && modesOf(sources.control.fresh, config);
+  const mode = modes ? describeModes(modes, now) : "unknown";
   const inWork = nodes.filter(({ view }) => view.work).length;
   const counts = [
     sources.groups.value && counted(nodes.length, "node"),
     sources.work.value && `${inWork} in progress`,
   ];
   const observed = cluster.groupNames.filter(
-    (name) => control && modeOf(control.mode, name, now, config.mode) === "observe",
+    (name) => modes && modeOf(modes.item, name, now, modes.configured ?? config.mode) === "observe",
   );
   const isSweepWell =
     sources.control.fresh && control?.sweep && sweepProblems(control.sweep, now).length === 0;
@@ -43,12 +45,20 @@ export function statusOf(
     control && !control.sweep && "No sweep has finished yet",
     sources.services.value?.isCurrent === false && "The list of services is out of date",
     sources.services.value?.hidden && "Some namespaces are hidden from the Nomad token",
-    cluster.raft.vault.isUnreachable && "Vault does not answer this machine",
     isSweepWell &&
       sources.nomad.state.why &&
       "This machine can't see Nomad, but Drover's functions reached it in their last sweep",
   ].flatMap((sentence) => (sentence ? `${sentence}.` : []));
   return { ...verdictOf(cluster, nodes, needs, now), detail: detail.join(" "), mode, needs };
+}
+
+/** The global mode with its end, and how many groups have another. */
+function describeModes(modes: Modes, now: Date): string {
+  const global = describeMode(modes, undefined, now).replace(/, then .*/, "");
+  const groups = [...groupsByOwnMode(modes, now).values()].flat();
+  const byMode = Map.groupBy(groups, (name) => modeOf(modes.item, name, now, "act"));
+  const others = [...byMode].map(([mode, { length }]) => `${mode} in ${counted(length, "group")}`);
+  return [global, ...others].join("; ");
 }
 
 /** Where the user can look at a problem, or end it. */
@@ -68,7 +78,7 @@ function verdictOf(
   needs: readonly Need[],
   now: Date,
 ): Pick<Status, "tone" | "sentence"> {
-  const { sources, raft } = cluster;
+  const { sources } = cluster;
   const [first] = needs;
   if (first) {
     const sentence =
@@ -100,8 +110,8 @@ function verdictOf(
     (!services.isCurrent ||
       services.hidden ||
       services.services.some(({ checks }) => checks === "missing"));
-  const states = Object.values(sources).map(({ state }) => state.state);
-  if (states.includes("failed") || raft.vault.isUnreachable || isPartial)
+  const states = sourceStates(cluster).map(({ state }) => state);
+  if (states.includes("failed") || isPartial)
     return { tone: "idle", sentence: "Nothing needs you, as far as the console can see." };
   if (states.includes("reading")) return { tone: "busy", sentence: "Reading the cluster …" };
   return sources.control.value?.sweep

@@ -1,19 +1,12 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { plain } from "../../core/contracts/util/text.ts";
 import { describeNodes, poolsOf } from "../../views/node-states.ts";
-import type { Cluster } from "../../views/sources/watch.ts";
+import { type Cluster, sourceStates } from "../../views/sources/watch.ts";
 import { type Actions, FORMS, whyReadOnly } from "./actions.ts";
 import { jobPage } from "./job-page.ts";
 import { nodePage } from "./node-page.ts";
-import {
-  deadLettersPage,
-  type OpenPage,
-  rotationsPage,
-  runPage,
-  runsPage,
-  runsTable,
-  unplacedCard,
-} from "./pages.ts";
+import { deadLettersPage, type OpenPage, rotationsPage, unplacedCard } from "./pages.ts";
+import { runPage, runsPage, runsTable } from "./runs.ts";
 import { serversPage } from "./servers.ts";
 import { servicesPage } from "./services.ts";
 import { sitesOf } from "./sites.ts";
@@ -36,7 +29,8 @@ export async function* streamUpdates(
 ): AsyncGenerator<string> {
   const page = openPage(cluster, query);
   const dryRun = actions.resultOf(query.get("dryRun") ?? "");
-  const sources = [...Object.values(cluster.sources), ...page.sources, ...(dryRun ? [dryRun] : [])];
+  const own = [...page.sources, ...(dryRun ? [dryRun] : [])];
+  const sources = [...Object.values(cluster.sources), ...Object.values(cluster.raft), ...own];
   const [changedParts, changedNodes] = [changes(), changes()];
   yield "retry: 1000\n\n";
   for (;;) {
@@ -45,7 +39,7 @@ export async function* streamUpdates(
     const view: View = {
       setup: setupOf(cluster),
       status: statusOf(cluster, nodes, now, query.getAll("dismissed")),
-      sources: sources.map(({ state }) => state),
+      sources: [...sourceStates(cluster), ...own.map(({ state }) => state)],
       pools: poolsOf(cluster, nodes),
       sites: sitesOf(cluster, nodes, now),
       running: runsTable(
@@ -66,9 +60,7 @@ export async function* streamUpdates(
     yield `data: ${JSON.stringify(update, (_key, value) => (typeof value === "string" ? plain(value) : value))}\n\n`;
     // The event leaves first: a hundred requests to AWS would hold it up.
     await sleep(PAUSE_MILLISECONDS.least);
-    const reads = [...sources, ...Object.values(cluster.raft)].flatMap(
-      (source) => source.refresh() ?? [],
-    );
+    const reads = sources.flatMap((source) => source.refresh() ?? []);
     await Promise.race([...reads, sleep(PAUSE_MILLISECONDS.most)]);
   }
 }

@@ -173,6 +173,13 @@ async function readHaMode(http: ApiHttp): ReturnType<ServerAgent["haMode"]> {
   }
 }
 
+/** Whether Vault answers, but stores its data elsewhere than in Raft. It then lacks autopilot's path. */
+export async function lacksRaft(http: ApiHttp): Promise<boolean> {
+  return (await http.send({ method: "GET", path: VAULT_STATE_PATH })) === undefined;
+}
+
+const VAULT_STATE_PATH = "/v1/sys/storage/raft/autopilot/state";
+
 /**
  * Reads the members of a Raft cluster. Consul and Nomad require `operator:read`.
  * @throws {PortError} `unavailable` without a leader, and for a moment after an election.
@@ -184,7 +191,7 @@ export async function readRaft(
 ): Promise<RaftPeer[]> {
   const [path, schema] =
     product === "vault"
-      ? ["/v1/sys/storage/raft/autopilot/state", VaultState]
+      ? [VAULT_STATE_PATH, VaultState]
       : ["/v1/operator/autopilot/health", Health];
   const peers =
     (await http.read({ method: "GET", path, singleTryTimeoutSeconds }, schema))?.value ?? [];

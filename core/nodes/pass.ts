@@ -27,6 +27,7 @@ import {
 } from "../engine/engine.ts";
 import { reserving } from "../engine/ports/deadline.ts";
 import { type JournalEntry, PortError } from "../engine/ports/index.ts";
+import { summaryOf } from "./last-line.ts";
 import type { HookIntent, Intent, NodeRecord, Outcome } from "./record.ts";
 import { forgetHeldBack, noteFailedCall, noteGivenUp, noteHeldBack } from "./state.ts";
 
@@ -166,7 +167,13 @@ export class Pass extends WorkPass<NodeRecord> implements Subject {
 
   get journal(): readonly JournalEntry[] {
     const { nodeId, group, flow } = this.record;
-    return this.lines.map((line) => ({ ...line, nodeId, ...(group && { group }), flow }));
+    return this.lines.map((line) => ({
+      ...line,
+      ...(line.outcome && summaryOf(this.record, line.outcome)),
+      nodeId,
+      ...(group && { group }),
+      flow,
+    }));
   }
 
   /**

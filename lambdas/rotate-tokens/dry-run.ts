@@ -1,4 +1,5 @@
 import { isPublished, type Rotation } from "../../core/contracts/config/rotation.ts";
+import { rotationRequestRefusal } from "../../core/contracts/stored/rotation-item.ts";
 import { CODES } from "../../core/contracts/stored/table.ts";
 import { formatTime } from "../../core/contracts/util/time.ts";
 import { PortError } from "../../core/engine/ports/index.ts";
@@ -27,9 +28,8 @@ export async function dryRun(rotation: Rotation, ports: RotationPorts): Promise<
     if (error instanceof PortError) return error.message;
     throw error;
   });
-  const { attempt } = record;
-  if (attempt)
-    pass.saw(`attempt ${attempt.id} is under way: no other attempt can start until it ends`);
+  const refusal = rotationRequestRefusal(record, await ports.control.mode(), pass.now);
+  if (refusal) pass.saw(`a request would be refused now: ${refusal}`);
   const lines = pass.journal;
   if (why) {
     pass.saw(`the rotation would fail: ${why}`, CODES.dryRunBlocked, { why });

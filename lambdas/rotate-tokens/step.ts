@@ -50,7 +50,11 @@ export class Rotating<Of extends Rotation = Rotation> extends CheckpointedPass<R
 
   /** The lines for the journal. */
   get journal(): readonly RotationLine[] {
-    return this.lines.map((line) => ({ ...line, rotation: this.rotation.name }));
+    return this.lines.map((line) => ({
+      ...line,
+      rotation: this.rotation.name,
+      ...(line.outcome && { attempt: this.attempt.id }),
+    }));
   }
 
   /** The accessor of the credential that this attempt revokes: the old credential, or in a rollback the new. */

@@ -1,5 +1,3 @@
-import { isServersGroup } from "../../core/contracts/config/cluster.ts";
-import { entryOf } from "../../core/contracts/config/group-names.ts";
 import { functionsOf } from "../../core/contracts/config/index.ts";
 import {
   type FlowlessRunbook,
@@ -7,18 +5,20 @@ import {
   runbookOf,
 } from "../../core/contracts/events/runbooks.ts";
 import { TickId } from "../../core/contracts/ids.ts";
-import { DEFAULT_PAUSE } from "../../core/contracts/stored/mode.ts";
-import { addSeconds, formatTime, secondsOf } from "../../core/contracts/util/time.ts";
+import { modeOf } from "../../core/contracts/stored/mode.ts";
+import { rotationRequestRefusal } from "../../core/contracts/stored/rotation-item.ts";
 import { again, finish } from "../../core/engine/engine.ts";
 import type { RunResult } from "../../core/rolls/roll.ts";
 import type { RunRecord } from "../../core/rolls/view.ts";
+import { setMode, withModes } from "./modes.ts";
 import { workOnNodes } from "./nodes.ts";
 import type { RunPass } from "./run.ts";
+import { describeRestoring } from "./stop.ts";
 
 /** Advances a run as far as is possible now. It is called in each pass until it returns `finish`. */
 export async function runAction(pass: RunPass): Promise<RunResult> {
   const { runbook } = pass.record;
-  if (runbookOf(runbook)?.asks) return workOnNodes(pass);
+  if (runbookOf(runbook)?.asks) return withModes(await workOnNodes(pass), pass);
   if (pass.record.stopped) return finish("stopped", pass.record.stopped.why);
   const name = runbook as FlowlessRunbook;
   // TypeScript can't see that the request belongs to the runbook.
@@ -39,31 +39,6 @@ const RUNBOOK_ACTIONS: {
   "Continue Run": continueRun,
 };
 
-async function setMode(pass: RunPass, asked: RunbookRequestOf<"Set Mode">): Promise<RunResult> {
-  const { mode, for: duration = mode === "pause" ? DEFAULT_PAUSE : undefined } = asked;
-  const entry = entryOf(pass.config, asked.group);
-  const group = entry?.name ?? asked.group;
-  if (group && !entry && !isServersGroup(pass.config, group)) {
-    return finish("refused", `group ${group} is not in the configuration`);
-  }
-  const until = duration ? addSeconds(pass.record.askedAt, secondsOf(duration)) : undefined;
-  const subject = group ? `group ${group}` : "Drover";
-  if (mode === "resume") {
-    await pass.act(`ended any pause of ${subject}`, async () => {
-      await pass.ports.control.set({ mode, group });
-    });
-    const pause = group ? `separate pause of ${subject}` : "global pause";
-    return finish("done", `there ${asked.dryRun ? "would be" : "is"} no ${pause} any more`);
-  }
-  const till = (end: Date | undefined) => (end ? ` until ${formatTime(end)}` : "");
-  let end = until;
-  await pass.act(`set the mode of ${subject} to ${mode}${till(until)}`, async () => {
-    end = await pass.ports.control.set({ mode, until, group });
-  });
-  const state = mode === "pause" ? "paused" : `in the mode ${mode}`;
-  return finish("done", `${subject} ${asked.dryRun ? "would be" : "is"} ${state}${till(end)}`);
-}
-
 async function redrive(
   pass: RunPass,
   asked: RunbookRequestOf<"Redrive Dead Letters">,
@@ -83,8 +58,16 @@ async function rotate(
   if (!rotations.some((rotation) => rotation.name === name)) {
     return finish("refused", `no rotation is called ${name}`);
   }
+  const [{ item, configured }, record] = await Promise.all([
+    pass.readModes(),
+    pass.ports.rotations.get(name),
+  ]);
+  const mode = modeOf(item, undefined, pass.now, configured);
+  const refusal = rotationRequestRefusal(record, mode, pass.now);
+  if (refusal) return finish("refused", refusal);
   // rotate-tokens has dry runs of its own.
-  await pass.ports.rotations.request({ name, dryRun });
+  const rotationAttempt = await pass.ports.rotations.request({ name, dryRun });
+  if (!dryRun) pass.update({ rotationAttempt });
   const what = dryRun ? "a dry run" : "a rotation";
   return finish("done", `requested ${what}: drover history ${name} shows it`);
 }
@@ -93,10 +76,13 @@ async function stopRun(
   pass: RunPass,
   { run: id, why }: RunbookRequestOf<"Stop Run">,
 ): Promise<RunResult> {
-  return changeRun(pass, id, `asked run ${id} to stop`, (run) => {
+  const stopping = await pass.ports.runs.get(id);
+  const result = await changeRun(pass, id, `asked run ${id} to stop`, (run) => {
     if (run.finished) return "has ended";
     return { ...run, stopped: { why, at: pass.now, isRequested: true } };
   });
+  if (!stopping || result.kind !== "finish" || result.outcome !== "done") return result;
+  return { ...result, why: result.why + (await describeRestoring(stopping, pass)) };
 }
 
 async function continueRun(
@@ -156,5 +142,6 @@ async function changeRun(
     if (!(await runs.put({ ...changed, tick }))) return false;
     return ticks.send({ run: id, tickId: tick.id }, 0);
   });
-  return isDone ? finish("done", action) : again(1, `run ${id} is being updated`);
+  if (!isDone) return again(1, `run ${id} is being updated`);
+  return finish("done", pass.asked.dryRun ? `would have ${action}` : action);
 }

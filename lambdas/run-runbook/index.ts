@@ -10,7 +10,8 @@ import { createFailedLaunches } from "../../core/clients/aws/failed-launches.ts"
 import { createGroupSizes, readScalingPolicies } from "../../core/clients/aws/group-sizes.ts";
 import { createDataInventory } from "../../core/clients/aws/local-data.ts";
 import { createGroups } from "../../core/clients/aws/outdated.ts";
-import { createControl, createNodes } from "../../core/clients/aws/records.ts";
+import { createControl, createNodes, readModeItem } from "../../core/clients/aws/records.ts";
+import { createRotationRecords } from "../../core/clients/aws/rotations.ts";
 import { createProtectedServers } from "../../core/clients/aws/server-health.ts";
 import { createServicesRecord } from "../../core/clients/aws/services.ts";
 import { createSetupFailures } from "../../core/clients/aws/setup-failures.ts";
@@ -109,12 +110,13 @@ export async function composeRunner(
     },
     hints: createHints(queues, hintQueues),
     news: {
-      tell: (news: RunDetail) => {
+      tell: async (news: RunDetail) => {
         const detail = encode(RunDetail, news);
-        return putEvent(events, bus, { detailType: RUN_DETAIL_TYPE, detail, at: news.at });
+        await putEvent(events, bus, { detailType: RUN_DETAIL_TYPE, detail, at: news.at });
       },
     },
     control: createControl(documents, table, clock, config.mode),
+    modeItem: () => readModeItem(documents, table),
     deadLetters: {
       async redrive(of: FunctionName) {
         const arn = deadLetters[of];
@@ -123,6 +125,7 @@ export async function composeRunner(
       },
     },
     rotations: {
+      get: createRotationRecords(documents, table).get,
       request: (detail: object) =>
         putEvent(events, bus, {
           source: ROTATION_SOURCE,

@@ -144,11 +144,15 @@ async function findPlaceable(
   )?.group;
 }
 
-function logRetry(
+async function logRetry(
   job: FailedDeployment,
   why: string,
-  { journal, clock }: SweepPorts,
+  { journal, jobJournal, clock }: SweepPorts,
 ): Promise<void> {
-  const text = `scaled job ${jobName(job)} to the same count again: ${why}`;
-  return journal.write([{ at: clock.now(), step: "retry scalings", kind: "did", text }]);
+  const { namespace, jobId } = job;
+  const [at, text] = [clock.now(), `scaled job ${jobName(job)} to the same count again: ${why}`];
+  await Promise.all([
+    journal.write([{ at, step: "retry scalings", kind: "did", text }]),
+    jobJournal.write([{ at, namespace, jobId, outcome: "retried", why: text }]),
+  ]);
 }

@@ -5,6 +5,7 @@ import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { DynamoDBClient } from "@aws-sdk/client-dynamodb";
 import type { ServerKind } from "../../core/clients/http/variables.ts";
+import { lifecycleOf } from "../../core/contracts/lifecycle.ts";
 import { LOCAL_STACK } from "../../core/contracts/local-stack.ts";
 import { ENVIRONMENT } from "../../core/contracts/names.ts";
 import type { Metrics } from "../../core/engine/ports/index.ts";
@@ -14,6 +15,7 @@ import type { AwsModelSettings } from "../aws/model.ts";
 import { RealClock } from "../clock.ts";
 import { ModelCluster } from "../cluster.ts";
 import type { ConsulModelOptions } from "../consul/model.ts";
+import type { MachineImage } from "../machines/world.ts";
 import type { NomadModelOptions } from "../nomad/model.ts";
 import { startPrometheusFace } from "../prometheus.ts";
 import { SlackModel } from "../slack.ts";
@@ -41,6 +43,8 @@ export interface LocalStackOptions {
   readonly sweepSeconds?: number;
   /** Gets the metrics of the functions. @default they are dropped */
   readonly metrics?: Metrics | undefined;
+  /** The groups' instances boot, and join through Drover. That takes some seconds. @default they are in service at once */
+  readonly joinsInstances?: boolean;
   /** How many servers the model of Nomad has. @default 1 */
   readonly nomadServers?: number;
   readonly timings?: Pick<AwsModelSettings, "ec2" | "autoScaling"> &
@@ -118,12 +122,14 @@ export async function startLocalStack(options: LocalStackOptions): Promise<Local
     { sweep: sweepSeconds, rotations: config.rotate?.lookSeconds ?? 300 },
     { slack, metrics: options.metrics },
   );
-  addGroups(cluster, config);
+  addGroups(cluster, config, options.joinsInstances);
   deployRecycleBinRule(cluster.aws, ofFunctions);
   addSite(cluster, config);
   simulateTestRequests(cluster.nomad);
   // Timers fire in order, and each machine has set one to start its Consul agent.
   await pause(1);
+  if (options.joinsInstances) await awaitJoins(cluster, config);
+  for (const group of config.groups) cluster.machines.setImage(group.name, imageOf(group));
   cluster.consul.members.joinAll();
   return {
     cluster,
@@ -197,31 +203,44 @@ function serverEnvironment(
   };
 }
 
-/** Makes the configured groups, each with a hook for launches and one for the end. */
-function addGroups(cluster: ModelCluster, { groups }: LocalConfig): void {
-  for (const { name, instances, zones, spot, heartbeatTimeoutSeconds, join, machines } of groups) {
-    const { failure, bootSeconds } = machines;
+/** Makes the configured groups, each with a hook for launches and one for the end. Their first instances take no time to boot. */
+function addGroups(cluster: ModelCluster, { groups }: LocalConfig, areLaunching = false): void {
+  for (const group of groups) {
+    const { name, instances, zones, spot, heartbeatTimeoutSeconds } = group;
     cluster.addGroup({
       name,
       instances,
+      areLaunching,
       zones,
       template: { spot },
       hooks: [
         { name: "drover-launch", transition: "launching", heartbeatTimeoutSeconds },
         { name: "drover-terminate", transition: "terminating", heartbeatTimeoutSeconds },
       ],
-      image: {
-        bootSeconds,
-        nodePool: join.nodePool,
-        ...(join.datacenter && { datacenter: join.datacenter }),
-        // Those that are there at once were launched when all was well.
-        ...(failure && {
-          failure: (_number, id) =>
-            instances.some((known) => known === id) ? undefined : { kind: failure },
-        }),
-      },
+      image: { ...imageOf(group), bootSeconds: 0 },
     });
   }
+}
+
+function imageOf({ instances, join, machines }: LocalConfig["groups"][number]): MachineImage {
+  const { failure, bootSeconds } = machines;
+  return {
+    bootSeconds,
+    nodePool: join.nodePool,
+    ...(join.datacenter && { datacenter: join.datacenter }),
+    // The first instances were launched when all was well.
+    ...(failure && {
+      failure: (_number, id) =>
+        instances.some((known) => known === id) ? undefined : { kind: failure },
+    }),
+  };
+}
+
+/** Waits until no instance is launching any more. One whose join fails leaves its group, so the wait ends. */
+async function awaitJoins({ aws }: ModelCluster, { groups }: LocalConfig): Promise<void> {
+  const isLaunching = (id: string): boolean =>
+    lifecycleOf(aws.autoScaling.findMember(id)?.lifecycleState).stage === "launching";
+  while (groups.some(({ instances }) => instances.some(isLaunching))) await pause(100);
 }
 
 function addSite(cluster: ModelCluster, { site }: LocalConfig): void {

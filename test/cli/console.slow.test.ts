@@ -1,6 +1,7 @@
 import { PutCommand } from "@aws-sdk/lib-dynamodb";
 import { describe, expect, it, onTestFinished, vi } from "vitest";
-import { runPage, unplacedCard } from "../../console/server/pages.ts";
+import { unplacedCard } from "../../console/server/pages.ts";
+import { runPage } from "../../console/server/runs.ts";
 import { serversPage } from "../../console/server/servers.ts";
 import { statusOf } from "../../console/server/status.ts";
 import { readConfigFile } from "../../core/contracts/config/file.ts";

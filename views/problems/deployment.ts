@@ -1,8 +1,9 @@
 import { kindOfAlarm, severityOf } from "../../core/contracts/alarms.ts";
 import { selects } from "../../core/contracts/config/group-names.ts";
-import { commandToEnd, modeOf } from "../../core/contracts/stored/mode.ts";
+import { commandToEnd, describeMode, modeOf } from "../../core/contracts/stored/mode.ts";
 import { PRODUCTS } from "../../core/contracts/stored/snapshots.ts";
 import { counted, quoted } from "../../core/contracts/util/text.ts";
+import { modesOf } from "../modes.ts";
 import { describeRotationFailure, rotationRow } from "../rotations.ts";
 import { siteStateOf } from "../sites.ts";
 import type { Cluster } from "../sources/watch.ts";
@@ -99,15 +100,17 @@ function* sweepReportProblems({ config, sources }: Cluster, now: Date): Iterable
 
 function* pauseProblems({ config, sources, groupNames }: Cluster, now: Date): Iterable<Problem> {
   const control = sources.control.fresh;
+  if (!control) return;
+  const modes = modesOf(control, config);
   const paused = [undefined, ...groupNames].filter(
-    (group) => control && modeOf(control.mode, group, now, config.mode) === "pause",
+    (group) => modeOf(modes.item, group, now, modes.configured ?? config.mode) === "pause",
   );
   for (const group of paused.includes(undefined) ? [undefined] : paused) {
     yield {
       code: "paused",
       tone: "warn",
       title: `Drover is paused${group ? ` for ${group}` : ""}`,
-      why: "Drover takes no action, and terminate hooks time out. To end the pause:",
+      why: `The mode is ${describeMode(modes, group, now)}. Drover takes no action, and terminate hooks time out. To end the pause:`,
       command: commandToEnd("pause", group),
       subject: { kind: "mode", id: group },
     };

@@ -102,6 +102,11 @@ function* runProblems({ sources }: Cluster, now: Date): Iterable<Problem> {
     if (asked?.dryRun) continue;
     if (!finished && sources.runs.fresh && isStuck(run, now))
       yield { ...STUCK, ...about, title: `Run ${id} is stuck` };
+    const { result } = run;
+    if (result?.outcome === "refused" && secondsBetween(result.at, now) <= LISTED_SECONDS) {
+      const title = `Run ${id}: the rotation was refused`;
+      yield { ...about, code: "run", tone: "warn", title, why: result.why, key: id };
+    }
     if (!finished || secondsBetween(finished.at, now) > LISTED_SECONDS) continue;
     const { needsYou, says }: News = NEWS.Run[finished.outcome];
     // The key includes the time, so that a dismissed run is listed again if it fails again.

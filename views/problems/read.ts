@@ -1,5 +1,5 @@
 import { describeNodes } from "../node-states.ts";
-import type { Cluster } from "../sources/watch.ts";
+import { type Cluster, sourceStates } from "../sources/watch.ts";
 import type { SourceState } from "../types.ts";
 import { findProblems } from "./find.ts";
 import type { Problem } from "./problem.ts";
@@ -21,9 +21,8 @@ export async function readProblems(cluster: Cluster): Promise<ProblemList> {
   // `control` (the mode, the sweep's report and other stored state) needs the runs, and `outcomes` needs the nodes.
   // `groups`, `work` and `runs` are read again if they went stale while a slow server was answering.
   await refresh([control, outcomes, groups, work, runs]);
-  const states = [control, outcomes, ...Object.values(others)].map(({ state }) => state);
   return {
     problems: findProblems(cluster, describeNodes(cluster), new Date()),
-    unread: states.filter(({ state }) => state === "failed"),
+    unread: sourceStates(cluster).filter(({ state }) => state === "failed"),
   };
 }

@@ -48,7 +48,7 @@ export function* raftProblems(cluster: Cluster): Iterable<Problem> {
     const { state, fresh } = cluster.raft[kind];
     const { title, why = "" } = state;
     const peers = fresh ?? sweepFallback(cluster, kind)?.servers;
-    const quorum = peers && quorumOf(peers);
+    const quorum = peers?.[0] && quorumOf(peers);
     const outage = { ...OF_SERVERS, why, command: NO_LEADER_PAGE };
     if (NO_LEADER.test(why)) yield { ...outage, title: `${title} has no leader` };
     else if (why.includes("is sealed")) yield { ...outage, title: `${title} is sealed` };

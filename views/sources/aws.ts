@@ -9,9 +9,16 @@ export function openClient<Client, Options extends object>(
   options?: NoInfer<Options>,
 ): Client {
   const { credentials, agents } = currentSession();
-  const requestHandler = { ...Object(options).requestHandler, ...agents };
+  const requestHandler = {
+    socketTimeout: IDLE_MILLISECONDS,
+    ...Object(options).requestHandler,
+    ...agents,
+  };
   return new Client({ credentials, ...options, requestHandler } as Options);
 }
+
+/** Ends the wait for a service that has stopped answering. The SDK then tries twice more. */
+const IDLE_MILLISECONDS = 30_000;
 
 interface Session {
   readonly key: string;

@@ -53,6 +53,8 @@ export interface NomadView {
   readonly createIndex: number;
   /** The node's instance, if the node is not named after it. */
   instanceId?: string;
+  /** Set if a run or a rebalancing move keeps the node cordoned for some minutes, or if that could not be read. */
+  cordon?: { readonly by: "run" | "rebalancing" | "unknown"; readonly run?: string };
 }
 
 /** A node in Consul. */

@@ -1,5 +1,4 @@
 import { setTimeout as sleep } from "node:timers/promises";
-import { TransportError } from "../../core/clients/http/transport.ts";
 import { oneLine } from "../../core/contracts/util/text.ts";
 import { explain, UserError } from "../errors.ts";
 import type { SourceState } from "../types.ts";
@@ -46,11 +45,6 @@ export class Source<Value> {
     return this.#answer && seconds <= this.#everySeconds + LATE_SECONDS
       ? answered(this.#answer)
       : undefined;
-  }
-
-  /** Whether the server has not answered at all, not even with a refusal. */
-  get isUnreachable(): boolean {
-    return this.#answer?.kind === "failed" && this.#answer.error.cause instanceof TransportError;
   }
 
   get state(): SourceState {

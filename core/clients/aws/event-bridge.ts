@@ -8,13 +8,13 @@ import { FailedEntry, sdkCall } from "./sdk.ts";
 
 export function createOutcomes(client: EventBridgeClient, bus: string): Outcomes {
   return {
-    tell: (news) => {
+    tell: async (news) => {
       const detail = encode(OutcomeDetail, { ...news, seen: [...news.seen] });
-      return putEvent(client, bus, { detailType: OUTCOME_DETAIL_TYPE, detail, at: news.at });
+      await putEvent(client, bus, { detailType: OUTCOME_DETAIL_TYPE, detail, at: news.at });
     },
-    report: (finding) => {
+    report: async (finding) => {
       const detail = encode(FindingDetail, finding);
-      return putEvent(client, bus, { detailType: FINDING_DETAIL_TYPE, detail, at: finding.at });
+      await putEvent(client, bus, { detailType: FINDING_DETAIL_TYPE, detail, at: finding.at });
     },
   };
 }
@@ -28,12 +28,12 @@ interface DroverEvent {
   readonly at: Date;
 }
 
-/** Puts one event on a bus. @throws {PortError} of system `events`. */
+/** Puts one event on a bus. @returns its id. @throws {PortError} of system `events`. */
 export async function putEvent(
   client: EventBridgeClient,
   bus: string,
   { source = OUTCOME_SOURCE, detailType, detail, at }: DroverEvent,
-): Promise<void> {
+): Promise<string> {
   const entry = {
     EventBusName: bus,
     Source: source,
@@ -41,10 +41,10 @@ export async function putEvent(
     Detail: JSON.stringify(detail, redactIn),
     Time: at,
   };
-  await sdkCall("events", "events:PutEvents", async () => {
+  return sdkCall("events", "events:PutEvents", async () => {
     const { Entries } = await client.send(new PutEventsCommand({ Entries: [entry] }));
     const [result] = Entries ?? [];
-    if (result?.EventId) return;
+    if (result?.EventId) return result.EventId;
     const { ErrorCode = "NoEventId", ErrorMessage = "the event bus did not accept the event" } =
       result ?? {};
     throw new FailedEntry(ErrorCode, ErrorMessage);

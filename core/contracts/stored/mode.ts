@@ -2,7 +2,7 @@ import * as z from "zod";
 import { selects } from "../config/group-names.ts";
 import type { GroupName } from "../ids.ts";
 import { quoted } from "../util/text.ts";
-import { Instant } from "../util/time.ts";
+import { formatTime, Instant } from "../util/time.ts";
 
 /** The modes, from least to most strict. `observe`: only log in the journal what Drover would do. `pause`: do nothing. */
 export const MODES = ["act", "observe", "pause"] as const;
@@ -48,6 +48,47 @@ export function modeOf<Configured extends string>(
   if (!ofGroup || globalMode === "pause") return globalMode;
   const meanwhile = hasTemporaryMode(item, now) ? item?.meanwhile?.mode : undefined;
   return meanwhile && isStricterMode(meanwhile, ofGroup) ? meanwhile : ofGroup;
+}
+
+/** The inputs that determine the effective mode. */
+export interface Modes {
+  /** The modes that operators have set. */
+  readonly item: ModeItem | undefined;
+  /** The default where operators have set nothing. Undefined if there is neither a sweep report nor a file with a mode. */
+  readonly configured: Mode | undefined;
+}
+
+/** The mode of a group, or the global mode, with its end time if it is temporary. */
+export function describeMode(
+  { item, configured }: Modes,
+  group: GroupName | undefined,
+  now: Date,
+): string {
+  const at = (time: Date): string => modeOf(item, group, time, configured ?? "as configured");
+  const mode = at(now);
+  const end = [item?.meanwhile, group && item?.groups?.[modeKeyOf(item, group)]?.meanwhile]
+    .flatMap((meanwhile) => (meanwhile && meanwhile.until > now ? [meanwhile.until] : []))
+    .sort((a, b) => a.getTime() - b.getTime())
+    .find((until) => at(until) !== mode);
+  return end ? `${mode} until ${formatTime(end)}, then ${at(end)}` : mode;
+}
+
+/** What a mode means for the nodes, if it keeps Drover from acting. */
+export const CONSEQUENCES: Readonly<Record<string, string>> = {
+  pause: "No node is drained, joined or repaired, and terminate hooks time out.",
+  observe: "Drover only records what it would do.",
+};
+
+/** The command that ends the mode of a group, which may be the global mode. */
+export function commandToAct(
+  { item, configured = "act" }: Modes,
+  group: GroupName,
+  now: Date,
+): string {
+  const isGroupMode =
+    modeOf(item, undefined, now, configured) !== "pause" &&
+    item?.groups?.[modeKeyOf(item, group)] !== undefined;
+  return commandToEnd(modeOf(item, group, now, configured), isGroupMode ? group : undefined);
 }
 
 /** The key of a group's mode in the item: the group's name, or else the longest pattern that selects the group. */

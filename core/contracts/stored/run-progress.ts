@@ -38,9 +38,9 @@ export function runProgress(run: RunItem): RunProgress | undefined {
   const stages = Object.groupBy(nodes, (node) => stageOf(node, run));
   const done = stages.done?.length ?? 0;
   const drains = action === "drain" || action === "replace";
-  const open = OPEN_STAGES.filter((stage) => drains || stage !== "draining").flatMap((stage) =>
-    stages[stage] ? `${stages[stage].length} ${stage}` : [],
-  );
+  // A stopped run no longer follows its nodes.
+  const known = run.stopped ? [] : OPEN_STAGES.filter((stage) => drains || stage !== "draining");
+  const open = known.flatMap((stage) => (stages[stage] ? `${stages[stage].length} ${stage}` : []));
   const verb = runbook === "Empty Group" ? "terminated" : PAST_TENSES[action];
   return { done, total, text: [`${done} of ${total} ${verb}`, ...open].join(", ") };
 }

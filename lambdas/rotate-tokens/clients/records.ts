@@ -6,9 +6,9 @@ import {
   PutCommand,
   paginateQuery,
 } from "@aws-sdk/lib-dynamodb";
-import { createVersionedRecords } from "../../../core/clients/aws/dynamodb.ts";
 import { putEvent } from "../../../core/clients/aws/event-bridge.ts";
 import { createJournalWriter, type JournalOptions } from "../../../core/clients/aws/records.ts";
+import { createRotationRecords } from "../../../core/clients/aws/rotations.ts";
 import { sdkCall } from "../../../core/clients/aws/sdk.ts";
 import { sendDelayed } from "../../../core/clients/aws/sqs.ts";
 import { RotationName } from "../../../core/contracts/config/rotation.ts";
@@ -27,16 +27,10 @@ import {
   WATCH_ITEM,
 } from "../../../core/contracts/stored/table.ts";
 import { allReadable, toStored } from "../../../core/engine/stored.ts";
-import type { RotationPorts, RotationRecord, Rotations } from "../ports.ts";
+import type { RotationPorts, Rotations } from "../ports.ts";
 
 /** The records of rotations in DynamoDB, read consistently. They never expire. */
 export function createRotations(client: DynamoDBDocumentClient, table: string): Rotations {
-  const records = createVersionedRecords<RotationName, RotationRecord>(client, table, {
-    key,
-    idOf: ({ name }) => name,
-    toItem: (record) => ({ ...key(record.name), ...encode(RotationItem, record) }),
-    schema: RotationItem,
-  });
   const query = {
     TableName: table,
     KeyConditionExpression: "#pk = :rotations",
@@ -49,17 +43,13 @@ export function createRotations(client: DynamoDBDocumentClient, table: string): 
       return pages.flatMap(({ Items = [] }) => Items);
     });
   return {
-    ...records,
+    ...createRotationRecords(client, table),
     underWay: async () =>
       (await readAll(false))
         .filter(({ attempt }) => attempt)
         .flatMap((item) => RotationName.safeParse(item[TABLE.sortKey]).data ?? []),
     list: async () => allReadable(RotationItem, await readAll(true)),
   };
-}
-
-function key(name: RotationName) {
-  return { [TABLE.partitionKey]: ROTATIONS_PARTITION, [TABLE.sortKey]: name };
 }
 
 /** The rotations' journal in DynamoDB; lines expire after the retention. */

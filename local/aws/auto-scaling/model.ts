@@ -75,7 +75,7 @@ export class AutoScalingModel extends GroupRegistry {
     const group = makeGroup(this.#context, input);
     this.add(group);
     for (const launch of input.instances ?? [])
-      this.#fleet.launch(group, { ...launch, running: true });
+      this.#fleet.launch(group, { running: true, ...launch });
     if (input.targetGroup) this.#fleet.attach(group, input.targetGroup);
     this.#fleet.reconcile(group);
     return group;

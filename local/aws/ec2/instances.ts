@@ -54,7 +54,7 @@ export class Instances {
         launch.privateDnsName ?? `ip-${address.replaceAll(".", "-")}.${region}.compute.internal`,
       state: launch.running ? "running" : "pending",
     });
-    if (!launch.running) this.#comeUp(id);
+    if (!launch.running) this.#comeUp(id, launch.pendingSeconds);
     return this.get(id);
   }
 
@@ -130,10 +130,8 @@ export class Instances {
     });
   }
 
-  #comeUp(id: string): void {
-    this.context.clock.in(this.#timings.pendingSeconds, () =>
-      this.#move(id, "pending", { state: "running" }),
-    );
+  #comeUp(id: string, seconds = this.#timings.pendingSeconds): void {
+    this.context.clock.in(seconds, () => this.#move(id, "pending", { state: "running" }));
   }
 
   #expect(id: string, state: InstanceState): void {
@@ -197,6 +195,8 @@ export interface Launch {
   readonly vpcId?: string;
   /** true: it runs already, as if started long ago. */
   readonly running?: boolean;
+  /** @default that of the model's timings */
+  readonly pendingSeconds?: number;
 }
 
 /** How long an instance takes for what happens to it. */

@@ -1,0 +1,17 @@
+import type { DynamoDBDocumentClient } from "@aws-sdk/lib-dynamodb";
+import { encode } from "../../contracts/stored/codec.ts";
+import { CODES, JobLine, jobPartition, TABLE } from "../../contracts/stored/table.ts";
+import { redact } from "../../contracts/util/text.ts";
+import { createJournalWriter, type JournalOptions } from "./records.ts";
+
+/** Writes the journals of jobs, which `drover outcomes` and a job's page show. */
+export function createJobJournal(
+  client: DynamoDBDocumentClient,
+  options: JournalOptions,
+): ReturnType<typeof createJournalWriter<JobLine>> {
+  return createJournalWriter(client, options, (line) => ({
+    ...encode(JobLine, { ...line, why: redact(line.why) }),
+    code: CODES.job,
+    [TABLE.partitionKey]: jobPartition(line),
+  }));
+}

@@ -1,0 +1,76 @@
+import { RotationName } from "../core/contracts/config/rotation.ts";
+import { RotationLine } from "../core/contracts/stored/rotation-item.ts";
+import type { RunItem } from "../core/contracts/stored/run-item.ts";
+import { rotationPartition } from "../core/contracts/stored/table.ts";
+import { openJournal, readRun, readRuns, type TableConnection } from "./sources/table.ts";
+
+/** A run with what has become of its request. */
+export interface ShownRun extends RunItem {
+  /**
+   * Set for a run that has ended with a request to rotate, or to stop another run. The outcome is `requested` until that work
+   * has ended. A rotation's is then `rotated`, `taken-back` or `refused`.
+   */
+  readonly result?: { readonly outcome: string; readonly why: string; readonly at: Date };
+}
+
+export function isRotationRequest({ runbook, asked }: RunItem): boolean {
+  return runbook === "Rotate" && !asked?.dryRun;
+}
+
+/** Readers of runs with their results. They read each line of a rotation's journal once, however often they are called. */
+export interface RunReader {
+  /** The latest last. */
+  all(): Promise<ShownRun[]>;
+  one(id: string): Promise<ShownRun | undefined>;
+}
+
+export function openRuns(table: TableConnection): RunReader {
+  const journals = new Map<string, () => Promise<RotationLine[]>>();
+  const ends = new Map<string | undefined, RotationLine>();
+
+  /** @param runs oldest first. */
+  async function readRotations(runs: readonly RunItem[]): Promise<void> {
+    const open = runs.filter(({ rotationAttempt: id }) => id && !ends.has(id));
+    const byName = Map.groupBy(open, ({ asked }) => RotationName.parse(asked?.name));
+    for (const [name, [first]] of byName) {
+      const read =
+        journals.get(name) ??
+        openJournal(table, rotationPartition(name), RotationLine, first?.askedAt);
+      journals.set(name, read);
+      for (const line of await read()) if (line.attempt) ends.set(line.attempt, line);
+    }
+  }
+
+  function withResult(run: RunItem, stopped: RunItem | undefined): ShownRun {
+    const { finished, asked, rotationAttempt } = run;
+    if (finished?.outcome !== "done" || asked?.dryRun) return run;
+    const requested = { ...finished, outcome: "requested" };
+    if (!isRotationRequest(run))
+      return stopped?.stopped && !stopped.finished ? { ...run, result: requested } : run;
+    const { outcome, why = "", at = finished.at } = ends.get(rotationAttempt) ?? {};
+    return { ...run, result: outcome ? { outcome, why, at } : requested };
+  }
+
+  const stoppedBy = ({ runbook, asked }: RunItem): string | undefined =>
+    runbook === "Stop Run" && asked ? String(asked.run) : undefined;
+  return {
+    async all() {
+      const runs = await readRuns(table);
+      await readRotations(runs);
+      const byId = new Map<string | undefined, RunItem>(runs.map((run) => [run.id, run]));
+      return runs.map((run) => withResult(run, byId.get(stoppedBy(run))));
+    },
+    async one(id) {
+      const run = await readRun(table, id);
+      if (!run) return undefined;
+      await readRotations([run]);
+      const stopped = stoppedBy(run);
+      return withResult(run, stopped ? await readRun(table, stopped) : undefined);
+    },
+  };
+}
+
+/** A run's state in one word. */
+export function stateOf({ result, finished, stopped }: ShownRun): string {
+  return (result ?? finished)?.outcome ?? (stopped ? "stopping" : "running");
+}
