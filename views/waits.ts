@@ -17,13 +17,16 @@ export function describeWayOn(
   if (!statusOf(record).awaitsSlot) return undefined;
   const poolOf = ({ group }: NodeItem): string | undefined =>
     config ? policiesOf(config, group).join.nodePool : group;
-  const [held] = others.flatMap((other) => {
-    const { keptUntil, holdsSlot } = statusOf(other);
-    return keptUntil && holdsSlot && poolOf(other) === poolOf(record)
-      ? { ...other, keptUntil }
-      : [];
-  });
-  if (!held) return undefined;
-  const { nodeId, keptUntil } = held;
-  return `${nodeId} is cordoned on request until ${formatTime(keptUntil)}. To end that: drover run release-nodes ${nodeId} --reason TEXT`;
+  const held = others.find(
+    (other) => untilOf(other) && statusOf(other).holdsSlot && poolOf(other) === poolOf(record),
+  );
+  const until = held && untilOf(held);
+  if (!until) return undefined;
+  return `${held.nodeId} is cordoned on request until ${formatTime(until)}. To end that: drover run release-nodes ${held.nodeId} --reason TEXT`;
+}
+
+/** Until when an operator wants the node cordoned or drained. */
+function untilOf({ intents }: NodeItem): Date | undefined {
+  const request = intents.find(({ asked }) => asked)?.asked;
+  return request?.action === "cordon" || request?.action === "drain" ? request.until : undefined;
 }

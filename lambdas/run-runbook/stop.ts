@@ -4,6 +4,7 @@ import { counted, listed } from "../../core/contracts/util/text.ts";
 import { PortError } from "../../core/engine/ports/index.ts";
 import { restartedOn } from "../../core/rolls/forecast.ts";
 import { replacementsOf } from "../../core/rolls/new-instances.ts";
+import { leavesToScaleIn } from "../../core/rolls/restore.ts";
 import { orError, Roll, Unread } from "../../core/rolls/roll.ts";
 import type { RollView, RunRecord } from "../../core/rolls/view.ts";
 import { withPart } from "./read.ts";
@@ -18,6 +19,9 @@ export async function describeRestoring(run: RunRecord, pass: RunPass): Promise<
   const count = Math.min(run.surge?.count ?? 0, ids.length);
   if (count === 0) return "";
   const which = count === ids.length ? listed(ids) : `${count} of ${listed(ids)}`;
+  const roll = new Roll({ config: pass.config, parts: {}, byNode: {} }, run, pass.now);
+  if (leavesToScaleIn(roll))
+    return `. The run then removes ${which}, or leaves that to scale-in if it would restart a service`;
   const removal = `. To restore the group's size, the run then drains and terminates ${which}`;
   const jobs = pass.asked.dryRun ? await readRestarts(run, ids, pass) : undefined;
   if (!jobs) return `${removal}, which can restart the services that have their only replica there`;

@@ -12,9 +12,14 @@ import { JOBS_ITEM } from "../../core/contracts/stored/jobs.ts";
 import { SERVER_HEALTH_ITEM } from "../../core/contracts/stored/server-health.ts";
 import { JOURNAL_SORT_KEY_PREFIX, runPartition } from "../../core/contracts/stored/table.ts";
 import { describeNodes, poolsOf } from "../../views/node-states.ts";
-import { type Cluster, type Deployment, watchCluster } from "../../views/sources/watch.ts";
+import {
+  type Cluster,
+  type Deployment,
+  sourceStates,
+  watchCluster,
+} from "../../views/sources/watch.ts";
 import { ID, record, unplacedJob } from "../helpers/cli.ts";
-import { reply, startScriptedServer } from "../helpers/scripted-server.ts";
+import { passOn, reply, startScriptedServer } from "../helpers/scripted-server.ts";
 import { until } from "../helpers/wait.ts";
 import { deployment, stack, useConsoleStack } from "./console-stack.ts";
 
@@ -106,11 +111,31 @@ describe("what the console shows", () => {
     });
   });
 
-  it("is not green while Vault does not answer", async () => {
-    expect(await look(watch({ variables: { VAULT_ADDR: "http://127.0.0.1:1" } }))).toMatchObject({
-      tone: "idle",
-      detail: expect.stringContaining("Vault does not answer"),
-    });
+  it.each([
+    ["VAULT_ADDR", 503, "Vault's servers"],
+    ["VAULT_ADDR", 500, "Vault's servers"],
+    ["NOMAD_ADDR", 500, "Nomad's servers"],
+    ["CONSUL_HTTP_ADDR", 500, "Consul's servers"],
+  ])("is not green while only the Raft state at %s fails with %i", async (name, status, title) => {
+    const server = await startScriptedServer((heard, response) =>
+      heard.url.pathname.includes("autopilot")
+        ? reply(response, status, { errors: ["internal error"] })
+        : passOn(deployment.variables[name], heard, response),
+    );
+    onTestFinished(server.close);
+    const cluster = watch({ variables: { ...deployment.variables, [name]: server.address } });
+    expect(await look(cluster)).toMatchObject({ tone: "idle" });
+    expect(sourceStates(cluster).filter(({ why }) => why)).toMatchObject([{ title }]);
+  });
+
+  it("is green beside a Vault that does not store its data in Raft", async () => {
+    const vault = await startScriptedServer((_heard, response) =>
+      reply(response, 404, { errors: ["1 error occurred:\n\t* unsupported path\n\n"] }),
+    );
+    onTestFinished(vault.close);
+    const cluster = watch({ variables: { ...deployment.variables, VAULT_ADDR: vault.address } });
+    expect(await look(cluster)).toMatchObject({ sentence: "All well." });
+    expect(serversPage(cluster).show([], new Date()).sections.at(-1).note).toContain("Raft");
   });
 
   const put = (Item: Record<string, unknown>) =>

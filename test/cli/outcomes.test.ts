@@ -71,7 +71,7 @@ it("counts 200 drained nodes in a line, and lists the nodes that need somebody, 
   expect(counts).not.toContain("cut-short");
   const rows = needed.split("\n").filter((row) => row.startsWith("|2"));
   expect(rows).toEqual([
-    `|${utc(20)}|${ID}|reported|the drivers are unhealthy: docker, exec|`,
+    `|${utc(20)}|${ID}|reported, 2 times|the drivers are unhealthy: docker, exec|`,
     `|${utc(15)}|${OTHER}|gave-up|Nomad said|`,
   ]);
 });

@@ -62,6 +62,23 @@ export async function startScriptedServer(script: Script, tls?: ServerOptions) {
   };
 }
 
+/** Answers a request with what the server at that address says to it. */
+export async function passOn(
+  address: string,
+  { method, url, headers, body }: Heard,
+  response: ServerResponse,
+): Promise<void> {
+  const isOfApi = ([name]: readonly unknown[]) =>
+    /^(x-|authorization|content-type)/.test(`${name}`);
+  const answer = await fetch(address + url.pathname + url.search, {
+    method,
+    headers: Object.entries(headers).filter(isOfApi),
+    body: body || undefined,
+  });
+  response.writeHead(answer.status, [...answer.headers].filter(isOfApi).flat());
+  response.end(Buffer.from(await answer.arrayBuffer()));
+}
+
 /** Answers with a status and a text, or a value as JSON. */
 export function reply(
   response: ServerResponse,

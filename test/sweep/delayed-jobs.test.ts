@@ -30,7 +30,7 @@ async function sweep({
     },
     control: { modes: async () => () => "act" },
     clock: { now: () => NOW },
-    log: { info: (...line: unknown[]) => log.push(line) },
+    jobJournal: { write: async (lines: unknown[]) => log.push(...lines) },
   };
   const outages = [{ ...WEB, short: { since: FAILED_AT } }];
   await retryDelayedJobs({ services: [] }, outages, { config: testConfig(), ports }, (_, call) =>
@@ -42,8 +42,10 @@ async function sweep({
 it.each([
   ["has succeeded", { deployment: "successful" }],
   ["was garbage-collected, and has left the version stable", {}],
-])("a job is retried, and that is logged, if its deployment %s", async (_, state) => {
-  expect(await sweep(state)).toEqual([["ended a job's reschedule delay", { job: "shop/web" }]]);
+])("a job is retried, and that is in its journal, if its deployment %s", async (_, state) => {
+  expect(await sweep(state)).toMatchObject([
+    { namespace: "shop", jobId: "web", outcome: "retried" },
+  ]);
 });
 
 it.each([

@@ -267,6 +267,8 @@ const MEANINGS: readonly MeaningRow[] = [
   { status: 500, text: /requested usage \S+ for issuer/, means: "invalid" },
   // An unknown AppRole role: 400 for a list, 404 for a new secret id, 500 for a lookup.
   { statusFrom: 400, text: /\brole \\"[^"]*\\" does not exist/, means: "absent" },
+  // A Vault that does not store its data in Raft.
+  { status: 404, path: /\/raft\/autopilot\/state$/, text: /unsupported path/, means: "absent" },
   // A 404 for a missing object has no error text. A 404 for an unknown mount or path has a text.
   { status: 404, text: /^\{"errors":\[\]\}$/, means: "absent" },
   // 307: a standby that can't forward. 412: a standby that does not know the token yet.
