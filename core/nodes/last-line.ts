@@ -1,6 +1,6 @@
 import type { JournalItem } from "../contracts/stored/table.ts";
 import { redact } from "../contracts/util/text.ts";
-import { conditionNamed } from "../health/conditions.ts";
+import type { Verdict } from "../health/conditions.ts";
 import type { Intent, NodeRecord } from "./record.ts";
 
 /** What `drover outcomes` has to know of an operation beside its outcome. The next operation overwrites the record. */
@@ -9,8 +9,9 @@ export function summaryOf(
   outcome: string,
 ): Pick<JournalItem, "reason" | "wasHealthy"> {
   if (flow === "drain-client" || flow === "drain-server") return { reason: reasonOf(intents) };
-  const { condition } = progress.heal ?? {};
-  const hadFault = condition && !conditionNamed(condition.verdict)?.isProvisional;
+  const { condition, hasMoved } = progress.heal ?? {};
+  if (hasMoved) return { reason: "Drover has moved a replica that kept failing its checks there" };
+  const hadFault = condition && condition.verdict !== ("tasks-suspect" satisfies Verdict["name"]);
   const wasRequested = intents.some(({ asked }) => asked);
   return outcome === "recovered" && !hadFault && !wasRequested ? { wasHealthy: true } : {};
 }

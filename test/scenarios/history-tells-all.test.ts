@@ -43,8 +43,8 @@ async function withWeb(job: object = {}, shrink = "never") {
   };
 }
 
-it("a job that keeps crashing has one row for its retries and one for its outage, and its nodes have none", async () => {
-  const { world, nomad, clock, table, ends } = await withWeb();
+it("a job that keeps crashing has one row for its retries and one for its outage", async () => {
+  const { nomad, clock, table, ends } = await withWeb();
   nomad.setJobFault("web", { how: "pull" });
   for (const each of nomad.serving("web")) nomad.failAllocation(each);
   await clock.advance(40 * MINUTE);
@@ -58,7 +58,6 @@ it("a job that keeps crashing has one row for its retries and one for its outage
     "job web service-recovered",
   ]);
   expect(rows.filter(needsYou)).toMatchObject([{ outcome: "service-down" }]);
-  expect(world.journal.filter(({ outcome }) => outcome === "recovered")).not.toEqual([]);
   const history = await readJobHistory(table, { namespace: "default", jobId: "web" });
   expect(history.map(({ outcome }) => outcome)).toEqual([
     "service-recovered",
@@ -66,6 +65,20 @@ it("a job that keeps crashing has one row for its retries and one for its outage
     "service-down",
   ]);
   expect(await readJobHistory(table, { namespace: "shop", jobId: "web" })).toEqual([]);
+});
+
+it("healthy nodes on which a job fails have no row, unless Drover has moved a replica", async () => {
+  const { world, nomad, clock, ends } = await withWeb({ count: 3 });
+  const ofNodes = async () => (await ends()).filter(({ kind }) => kind === "node");
+  nomad.registerJob({ id: "billing", count: 3, fault: "pull" });
+  await clock.advance(10 * MINUTE);
+  expect(world.journal.filter(({ outcome }) => outcome === "recovered")).not.toEqual([]);
+  expect(await ofNodes()).toEqual([]);
+
+  nomad.stopJob("billing");
+  nomad.setFailing(nomad.serving("web")[0]);
+  await clock.advance(20 * MINUTE);
+  expect(await ofNodes()).toMatchObject([{ reason: expect.stringContaining("moved a replica") }]);
 });
 
 it("a node that was unhealthy keeps its row when it recovers", async () => {

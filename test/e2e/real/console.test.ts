@@ -51,6 +51,7 @@ beforeAll(async () => {
     config,
     sweepSeconds: 5,
     nomadServers: 3,
+    joinsInstances: true,
     timings: { ec2: { pendingSeconds: 1, shuttingDownSeconds: 1 } },
   });
   [served, browser] = await Promise.all([
@@ -309,8 +310,73 @@ it("shows a roll as squares that change colour, and forced work above voluntary 
     /1 left\s+spot-interruption[^\n]*\s+forced.*asked to drain\s+voluntary/s,
   );
   await sees(card("Pool web"), "2 unavailable, 6 allowed");
+  expect(await page.locator("main").innerText()).not.toContain("The sources disagree");
   await inspect("overview");
   cluster.nomad.stopJob("render");
+});
+
+it("shows a stop as requested, and then what has become of the roll's nodes", async () => {
+  await card("Runs in progress")
+    .getByRole("link", { name: /^roll-group/ })
+    .click();
+  await button("Stop").click();
+  await page.keyboard.type("the wrong image\n");
+  await sees(page.getByRole("dialog"), /Dry run finished.*then drains and terminates i-/s);
+  await inspect("stop-run");
+  await button("Stop Run").click();
+  await sees(card("State"), "requested");
+  await card("Request")
+    .getByRole("link", { name: /^roll-group/ })
+    .click();
+  await sees(card("State"), /stopping|stopped/);
+  expect(await button("Stop").count()).toBe(0);
+  await sees(card("Nodes"), /released.*the instance stays/s);
+  await inspect("stopped-roll");
+  await sees(card("State"), "stopped");
+  await page.keyboard.type("go");
+  await page.getByRole("button", { name: /Dismiss.*roll-group/ }).click();
+});
+
+it("refuses a rotation in a pause, names a group's pause, and shows a rotation's result", async () => {
+  const mode = (...words: string[]) => runCli(["mode", ...words], stack.environment);
+  const rotate = async () => {
+    await page.keyboard.type("gk");
+    await page.getByRole("row", { name: "vault-barrier" }).getByRole("button").click();
+    await page.keyboard.type("it was in a log\n");
+  };
+  await mode("pause");
+  await sees(page.locator(".where"), /mode: pause until [\d: -]+ UTC/);
+  await inspect("paused");
+  await rotate();
+  await sees(page.getByRole("dialog"), "refused: the mode is pause");
+  await page.keyboard.press("Escape");
+  await mode("resume");
+
+  await mode("pause", "--group", "web-clients");
+  await sees(page.locator(".where"), "mode: act; pause in 1 group");
+  await page.keyboard.type("go");
+  await square(STRANGE).click();
+  await sees(card("Mode"), "web-clients is in the mode pause until");
+  await inspect("paused-group");
+  await mode("resume", "--group", "web-clients");
+
+  await rotate();
+  await sees(page.getByRole("dialog"), "Dry run finished");
+  await page.getByRole("dialog").getByRole("button", { name: "Rotate", exact: true }).click();
+  await sees(card("State"), "rotated");
+  await inspect("rotated");
+  await page.keyboard.type("go");
+});
+
+it("names a Vault that answers with an error", async () => {
+  stack.cluster.vault.faults.set("internal");
+  await sees(card("What the console can't see"), "Vault's servers");
+  await page.keyboard.type("gs");
+  await sees(card("Vault"), "stale");
+  expect(await card("Vault").locator(".badge.ok").count()).toBe(0);
+  await inspect("vault-fails");
+  stack.cluster.vault.faults.clear();
+  await page.keyboard.type("go");
 });
 
 it("can be used with the keyboard alone", async () => {
