@@ -70,7 +70,11 @@ it("a job that keeps crashing has one row for its retries and one for its outage
 it("healthy nodes on which a job fails have no row, unless Drover has moved a replica", async () => {
   const { world, nomad, clock, ends } = await withWeb({ count: 3 });
   const ofNodes = async () => (await ends()).filter(({ kind }) => kind === "node");
-  nomad.registerJob({ id: "billing", count: 3, fault: "pull" });
+  nomad.registerJob({ id: "billing", count: 3 });
+  await clock.advance(2 * MINUTE);
+  const { nodeId } = nomad.serving("billing")[0];
+  nomad.setFault(nodeId, { how: "driver", jobs: ["billing"] });
+  nomad.registerJob({ id: "billing", count: 9 });
   await clock.advance(10 * MINUTE);
   expect(world.journal.filter(({ outcome }) => outcome === "recovered")).not.toEqual([]);
   expect(await ofNodes()).toEqual([]);

@@ -368,8 +368,8 @@ it("refuses a rotation in a pause, names a group's pause, and shows a rotation's
   await page.keyboard.type("go");
 });
 
-it("names a Vault that answers with an error", async () => {
-  stack.cluster.vault.faults.set("internal");
+it("names a Vault that does not answer, and shows its servers as stale", async () => {
+  stack.cluster.vault.faults.set("away");
   await sees(card("What the console can't see"), "Vault's servers");
   await page.keyboard.type("gs");
   await sees(card("Vault"), "stale");
