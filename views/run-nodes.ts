@@ -51,6 +51,5 @@ async function readAfterStop(
   const [end, last] = [lines.find(({ outcome }) => outcome), lines.at(-1)];
   if (!last) return { stage: "not begun", detail: "the run was stopped first" };
   if (!end) return { stage: "in progress", detail: last.text };
-  const { outcome = "", why = "" } = end;
-  return { stage: outcome, detail: outcome === "released" ? `${why}; the instance stays` : why };
+  return { stage: end.outcome ?? "", detail: end.why ?? "" };
 }

@@ -120,6 +120,7 @@ export function runPage({ table }: Cluster, id: string): OpenPage {
           facts: [
             ["Progress", progressCell(run)],
             ["Asked", time(run.askedAt)],
+            ...(state === "stopping" ? [["Why it stops", run.stopped?.why ?? ""] as const] : []),
             ["Event", run.eventId],
           ],
         }),
