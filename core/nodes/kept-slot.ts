@@ -5,12 +5,12 @@ import type { SlotHolder } from "../cluster/ports/index.ts";
 import type { TaskGroup } from "../cluster/ports/workloads.ts";
 import { isLive, isSameGroup, readServices } from "../cluster/services.ts";
 import { policiesOf } from "../contracts/config/groups.ts";
-import { isDown, isFullyHealthy, SERVICES_VALID_SECONDS } from "../contracts/stored/services.ts";
+import { isDown, isFullyHealthy } from "../contracts/stored/services.ts";
 import { listed } from "../contracts/util/text.ts";
-import { addSeconds, secondsBetween } from "../contracts/util/time.ts";
+import { addSeconds } from "../contracts/util/time.ts";
 import { mayServe } from "../disruption/moves.ts";
 import type { Obstacle } from "../disruption/obstacles.ts";
-import { ifUnreadable } from "../engine/stored.ts";
+import { NO_CURRENT_LIST, readCurrentRows } from "../services/store.ts";
 import { isAccepted } from "./harm.ts";
 import { readAllocations } from "./node.ts";
 import type { Pass } from "./pass.ts";
@@ -78,13 +78,13 @@ async function checkOtherServices(pass: Pass): Promise<Obstacle | undefined> {
   const { ports, now, node } = pass;
   // Services on this node do not block its drain, since a service that has failed here may need the node's replacement.
   const replicas = node ? await readAllocations(pass, node.id) : [];
-  const { list } = (await ports.services?.get("services").catch(ifUnreadable(undefined))) ?? {};
-  if (!list || secondsBetween(list.at, now) > SERVICES_VALID_SECONDS)
+  const rows = await readCurrentRows(ports, now);
+  if (!rows)
     return {
-      why: "Drover can't check the other services with kept volumes: the function scale-pools has not stored a current list of services",
+      why: `Drover can't check the other services with kept volumes: ${NO_CURRENT_LIST}`,
     };
   const { own = [], others = [] } = Object.groupBy(
-    list.services.filter(({ hasKeptVolume }) => hasKeptVolume),
+    rows.filter(({ hasKeptVolume }) => hasKeptVolume),
     (row) => (replicas.some((each) => isSameGroup(each, row)) ? "own" : "others"),
   );
   // Two nodes whose services are both down must not wait for each other.
