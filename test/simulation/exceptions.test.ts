@@ -1,5 +1,6 @@
 // An exception of an invariant applies only while its reason holds.
 import { describe, expect, it } from "vitest";
+import { KEEP_INSTANCE_META_KEY } from "../../core/contracts/names.ts";
 import { isFallback } from "../../core/contracts/stored/node-item.ts";
 import { INGRESS } from "../helpers/load-balancer.ts";
 import { ask } from "../helpers/runbooks.ts";
@@ -115,6 +116,17 @@ describe("a drain of a registered target's system jobs", () => {
       },
       ["stop", "run"],
       1,
+    ],
+    [
+      "is excused if an earlier drain that keeps the instance has stopped the ingress",
+      (world, node) => {
+        const drain = { deadlineNanoseconds: -1, ignoreSystemJobs: false };
+        const meta = { [KEEP_INSTANCE_META_KEY]: "true" };
+        void showCall(world, "nomad.drain", node.id, { ...drain, meta });
+        world.later(1, () => world.cluster.nomad.writes.drain(node, drain, { meta }));
+      },
+      ["stop"],
+      0,
     ],
     [
       "is a breach if an earlier drain has stopped the ingress",
