@@ -3,6 +3,7 @@ import { awaitsVerdict, HEALTHY_DEADLINE_SECONDS } from "../cluster/replicas.ts"
 import { secondsBetween } from "../contracts/util/time.ts";
 import type { CurrentChecks } from "./node-checks.ts";
 import { describeFailure, failsToStart, familyOf, works } from "./outcomes.ts";
+import { failedDuringSystemStart } from "./system-start.ts";
 
 // The users' tasks fail for many reasons, so they only say which node to probe. docs/tasks/heal.md has the rules for users.
 
@@ -27,7 +28,8 @@ export interface Symptom {
  * Finds the allocations that have failed to start, stay pending, or run and fail their checks now. A missing image, secret
  * or volume is no symptom.
  * @param outcomes those of one node.
- * @param canProbe whether a probe can check the node. Only then do the exits of batch tasks count, if nothing succeeds there.
+ * @param canProbe whether a probe can check the node. Only then do the exits of batch tasks count, if nothing succeeds there,
+ *   and the starts that fail while a system job is starting.
  */
 export function symptomsOf(
   outcomes: readonly TaskOutcome[],
@@ -60,9 +62,10 @@ export function symptomsOf(
     // Nomad's verdict "unhealthy" does not count by itself: it is never revised, and lost allocations get it too.
     const isStartFailure = ["setup", "driver", "crash"].includes(failure?.kind ?? "");
     const isRecent = secondsBetween(changedAt, now) < SYMPTOM_SECONDS;
-    return isStartFailure && failsToStart(each) && isRecent
-      ? { ...of, kind: "failed-start", why: describeFailure(each) }
-      : [];
+    if (!isStartFailure || !failsToStart(each) || !isRecent) return [];
+    // A check without a result would cover the job's next failures too, which may come right after the grace period.
+    if (!canProbe && failedDuringSystemStart(each, outcomes)) return [];
+    return { ...of, kind: "failed-start", why: describeFailure(each) };
   });
 }
 
