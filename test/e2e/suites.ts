@@ -19,6 +19,7 @@ const HANDS_OFF = real(
   "hands-off",
   "untidy-roll",
   "hookless-roll",
+  "unfit-image",
   "moves",
   "service-down",
   "advice",
