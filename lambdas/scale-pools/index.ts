@@ -119,6 +119,7 @@ export async function composeScaler(
     templates: createLaunchTemplates(autoScaling, openClient(EC2Client), clock),
     restarts: createRestartLog(documents, table, clock),
     inventory: createDataInventory(documents, table),
+    services: createServicesRecord(documents, table),
     nodes: createNodes(documents, table),
     control: createControl(documents, table, clock, config.mode),
     hints: createHints(queues, hintQueues),
@@ -140,7 +141,7 @@ export async function composeScaler(
       const modeOf = await ports.control.modes().catch(ignorePortError);
       return nomad.services({ groups, now: clock.now(), consulChecks, previous, modeOf });
     },
-    record: createServicesRecord(documents, table),
+    record: ports.services,
   };
   return { config, ports, services };
 }

@@ -24,7 +24,15 @@ export interface Scaler {
 export interface ScalePorts
   extends Pick<
     Ports,
-    "control" | "hints" | "inventory" | "metrics" | "nodes" | "probe" | "clock" | "newId"
+    | "control"
+    | "hints"
+    | "inventory"
+    | "metrics"
+    | "nodes"
+    | "probe"
+    | "services"
+    | "clock"
+    | "newId"
   > {
   readonly nomad: PoolsNomad;
   /** The clients for rebalancing. They connect at the first call. */

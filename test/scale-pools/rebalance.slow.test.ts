@@ -4,6 +4,7 @@ import { Crashes } from "../helpers/crash.ts";
 import { ask, startRunbooks } from "../helpers/runbooks.ts";
 import { capacityOf, Scaling, type ScalingOptions } from "../helpers/scaling.ts";
 import { GROUP } from "../helpers/scenario.ts";
+import { API, readingApi } from "../helpers/templates.ts";
 
 const ZONES = ["eu-central-1a", "eu-central-1b"];
 const policies = { disruption: { rebalance: true } };
@@ -87,6 +88,18 @@ it("spreads a service over the nodes of a single zone, but only once a day", asy
   await world.clock.advance(86_400);
   expect(membersOf(world, "web")).toHaveLength(2);
 });
+
+it.each([
+  ["restart", 1],
+  ["signal", 2],
+])(
+  "with change_mode = %s in another job's template, a service ends in %i zones",
+  async (mode, zones) => {
+    const world = await crowded([{ id: "web", templates: readingApi(mode) }, API]);
+    await world.clock.advance(400);
+    expect([zonesOf(world, "api"), zonesOf(world, "web")]).toEqual([zones, 2]);
+  },
+);
 
 it.each([
   ["the setting is missing", {}, { policies: {} }, () => {}],
