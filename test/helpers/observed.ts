@@ -5,6 +5,7 @@ import { expect, onTestFinished, vi } from "vitest";
 import { createDocumentClient } from "../../core/clients/aws/dynamodb.ts";
 import { readConfigFile } from "../../core/contracts/config/file.ts";
 import { functionsOf } from "../../core/contracts/config/index.ts";
+import { runIdOf } from "../../core/contracts/events/runbooks.ts";
 import { ENVIRONMENT } from "../../core/contracts/names.ts";
 import { RUNS_PARTITION } from "../../core/contracts/stored/table.ts";
 import { createNotificationTopic } from "../../local/aws/sns.ts";
@@ -82,7 +83,7 @@ export async function observedCluster({ group = {}, edit = (file: string) => fil
         { EventBusName: LOCAL_BUS, Source: "drover.runbook", DetailType, Detail },
       ]);
       await clock.advance(seconds);
-      return table.get({ pk: RUNS_PARTITION, sk: EventId });
+      return table.get({ pk: RUNS_PARTITION, sk: runIdOf(detail, EventId) });
     },
     alarms,
     /** What `drover outcomes --since 7d` prints now. */

@@ -25,7 +25,7 @@ export interface ScalingOptions extends LaunchOptions {
   readonly second?: Pick<ClientGroup, "name" | "image"> & Partial<GroupInput>;
   /** Stands between scale-pools and its ports. */
   readonly scalePorts?: (ports: ScalePorts) => ScalePorts;
-  /** It also stores the list of services, which nothing in a pass reads. @default false */
+  /** It also stores the list of services, which a pass reads only to learn what a move restarts. @default false */
   readonly storesServices?: boolean;
 }
 

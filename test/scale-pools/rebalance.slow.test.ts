@@ -95,7 +95,9 @@ it.each([
 ])(
   "with change_mode = %s in another job's template, a service ends in %i zones",
   async (mode, zones) => {
-    const world = await crowded([{ id: "web", templates: readingApi(mode) }, API]);
+    const world = await crowded([{ id: "web", templates: readingApi(mode) }, API], {
+      storesServices: true,
+    });
     await world.clock.advance(400);
     expect([zonesOf(world, "api"), zonesOf(world, "web")]).toEqual([zones, 2]);
   },

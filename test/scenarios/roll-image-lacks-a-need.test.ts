@@ -94,7 +94,10 @@ outsideGate(() => {
 
   it("the flag that the outcome names lets the roll go on", async () => {
     const world = await withLateConsul(NEVER);
-    expect(await rolled(world, { acceptDowntime: ["api"] })).toMatchObject({ old: [] });
+    expect(await rolled(world, { acceptDowntime: ["api"] }, 3_600)).toMatchObject({
+      outcome: "done",
+      old: [],
+    });
   });
 
   it("a service on the last node of a large group is checked too", async () => {

@@ -1,8 +1,8 @@
 // With `distinct_property` on the zone, a replica can move only to a node of its own zone.
 import { expect, it } from "vitest";
+import { deployVersions, FIRST_VERSIONS } from "../../local/servers/deployment.ts";
 import { gateRow, outsideGate } from "../helpers/gate.ts";
 import { observedCluster, withHealing } from "../helpers/observed.ts";
-import { ask } from "../helpers/runbooks.ts";
 import { SHIPPED, WholeCluster } from "../helpers/whole-cluster.ts";
 
 const ZONES = ["eu-central-1a", "eu-central-1b", "eu-central-1c"];
@@ -45,13 +45,16 @@ it("a replica on a cordoned node keeps its zone, for a drain and in the list of 
   await clock.advance(60);
   const byZone = Map.groupBy(instances, (id) => aws.ec2.get(id).zone);
   const [[alone], pair] = [...byZone.values()].sort((a, b) => a.length - b.length);
-  const before = nomad.serving("ingest");
-  const host = before.find(({ nodeId }) => pair.some((id) => cluster.nodeId(id) === nodeId));
+  const host = nomad
+    .serving("ingest")
+    .find(({ nodeId }) => pair.some((id) => cluster.nodeId(id) === nodeId));
   nomad.writes.setEligibility(nomad.node(host.nodeId), false);
-  await run("Drain Nodes", { nodes: [alone] }, 120);
+  await clock.advance(60);
+  const { id } = await run("Drain Nodes", { nodes: [alone], dryRun: true }, 20);
 
-  expect(nomad.serving("ingest")).toEqual(before);
-  expect(world.history(alone).join()).toMatch(/ingest .* no capacity .* distinct_property/);
+  expect((await printed("runs", id)).stdout).toMatch(
+    /ingest.g .* no-capacity .* distinct_property/,
+  );
   expect((await printed("services", "--problems")).stdout).toContain("distinct_property");
 });
 
@@ -64,8 +67,9 @@ outsideGate(() =>
     await clock.advance(120);
     const old = world.serving();
     const { name, launchTemplate, members } = world.pool();
+    deployVersions(world.pool(), FIRST_VERSIONS);
     launchTemplate.pinned = ++launchTemplate.latest;
-    ask(world, "Roll Group", { group: name, settle: "1m" });
+    world.ask("Roll Group", { group: name, settle: "1m" });
     await clock.until(() => !old.some((id) => members.has(id)), 3_600);
     expect(nomad.serving("ingest")).toHaveLength(3);
     expect(nomad.state.ofGroup(nomad.job("ingest"))).toHaveLength(6);

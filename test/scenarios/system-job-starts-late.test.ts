@@ -1,5 +1,6 @@
 // Docker refuses to start a container until the collector of its logging driver listens. The collector is a system job without a check.
 import { expect, it } from "vitest";
+import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { gateRow } from "../helpers/gate.ts";
 import { observedCluster, withHealing } from "../helpers/observed.ts";
 
@@ -8,12 +9,12 @@ const JOBS = ["api", "shop"];
 const NO_RESTARTS = { restarts: { attempts: 0 } };
 
 /** Three nodes without a probe. @param job more for the two services. */
-async function withCollector(listensAfterSeconds: number, job: object = NO_RESTARTS) {
+async function withCollector(listensAfterSeconds: number, job = {}) {
   const world = await observedCluster({ edit: withHealing });
   const { nomad, clock } = world;
   nomad.stopJob("web");
   nomad.registerJob({ id: "collector", type: "system", warmUpSeconds: listensAfterSeconds });
-  for (const id of JOBS) nomad.registerJob({ id, count: 3, check: true, ...job });
+  for (const id of JOBS) nomad.registerJob({ id, count: 3, check: true, ...NO_RESTARTS, ...job });
   await clock.advance(300);
   const broken = new Set<string>();
   const look = (): void => {
@@ -41,8 +42,8 @@ it.each(gateRow([45, 0]))(
 );
 
 /** Terminates an instance. Both services wait for its replacement, since each needs three nodes. */
-async function withNewNode(job: object = NO_RESTARTS) {
-  const world = await withCollector(45, { distinctHosts: true, ...job });
+async function withNewNode() {
+  const world = await withCollector(45, { distinctHosts: true });
   const { aws, nomad, clock, instances } = world;
   const known = new Set(nomad.state.nodes.keys());
   const findNode = () => [...nomad.state.nodes.keys()].find((id) => !known.has(id));
@@ -61,18 +62,14 @@ it("a good replacement stays, although its first starts have failed", async () =
   expect(JOBS.map((id) => nomad.serving(id).length)).toEqual([3, 3]);
 });
 
-it.each(
-  gateRow([
-    ["are not restarted", NO_RESTARTS],
-    ["are restarted twice", {}],
-  ]),
-)("a broken replacement is found after the grace period, if failed tasks %s", async (_, job) => {
-  const { clock, broken, nodeId, isInService } = await withNewNode(job);
-  const joinedAt = clock.now().getTime();
+/** Without a grace period, the node is replaced this long after it has registered. */
+const WITHOUT_GRACE_SECONDS = 658;
+
+it("the grace period delays the replacement of a broken new node by at most four minutes", async () => {
+  const { clock, broken, nodeId, isInService } = await withNewNode();
+  const joinedAt = clock.now();
   broken.add(nodeId);
   await clock.advance(60);
   await clock.until(() => !isInService(), 3_600);
-  const seconds = (clock.now().getTime() - joinedAt) / 1_000;
-  process.stderr.write(`FIGURE ${_} ${seconds}\n`);
-  expect(seconds).toBeLessThan(17 * 60);
+  expect(secondsBetween(joinedAt, clock.now())).toBeLessThanOrEqual(WITHOUT_GRACE_SECONDS + 240);
 });

@@ -16,7 +16,7 @@ export const CapacityPolicy = z.strictObject({
     .enum(["daily", "never"])
     .default("daily")
     .describe(
-      "Whether shrinking restarts a service with one replica, where `disruption` allows a restart. `daily`: each at most once in 24 hours.",
+      "Whether shrinking restarts a service with one replica, where `disruption` allows a restart. `daily`: each at most once in 24 hours. `never`: nor does it move a replica whose address is in a template that restarts its task.",
     ),
   headroomPercent: z
     .number()
