@@ -1,4 +1,3 @@
-import { once } from "../../core/clients/cache.ts";
 import { acceptsDowntime, jobName } from "../../core/cluster/job-names.ts";
 import type { Host } from "../../core/cluster/ports/hosts.ts";
 import { isLive } from "../../core/cluster/services.ts";
@@ -52,17 +51,21 @@ async function checkInstances(
     );
     return origin ? services.map(({ name, outline }) => ({ name, group: outline, origin })) : [];
   });
-  const readOthers = once(async () => {
+  const readOthers = async (): Promise<Host[]> => {
     const pools = new Set(replicas.map(({ group }) => group.nodePool));
     const listed = (await Promise.all([...pools].map((pool) => nomad.pool(pool)))).flat();
     const others = listed.filter(({ id, status }) => status === "ready" && !old.includes(id));
     return nomad.hosts([...new Set(others.map(({ id }) => id))].slice(0, MAX_HOSTS));
-  });
+  };
+  let otherHosts: Promise<Host[]> | undefined;
   const check = async (replica: OldReplica, host: Host): Promise<UnfitService | []> => {
     const why = whyImageUnfit(replica, host, oldHosts, policy);
     if (!why) return [];
     const lack = whyImageUnfit(withoutRole(replica), host, oldHosts, policy);
-    if (!lack && (await readOthers()).some((other) => couldRun(replica, other, policy))) return [];
+    if (!lack) {
+      otherHosts ??= readOthers();
+      if ((await otherHosts).some((other) => couldRun(replica, other, policy))) return [];
+    }
     const { group } = replica;
     return {
       job: jobName(group),
