@@ -55,6 +55,7 @@ import {
   BREAKER_SORT_KEYS,
   BUDGET_SORT_KEY,
   CONTROL_ITEM,
+  JobLine,
   JournalItem,
   LineItem,
   NODE_RECORD_SORT_KEY,
@@ -103,6 +104,7 @@ function problemOf(item: Raw): string | undefined {
 const KINDS: readonly (readonly [{ readonly pk: string; readonly sk?: string }, z.ZodType])[] = [
   [{ pk: "node", sk: NODE_RECORD_SORT_KEY }, NodeItem],
   [{ pk: "node", sk: "journal" }, JournalItem],
+  [{ pk: "job", sk: "journal" }, JobLine],
   [{ pk: ROTATIONS_PARTITION }, RotationItem],
   [{ pk: "rotation", sk: "journal" }, RotationLine],
   [{ pk: RUNS_PARTITION }, RunItem],

@@ -128,6 +128,20 @@ describe("what the console shows", () => {
     expect(sourceStates(cluster).filter(({ why }) => why)).toMatchObject([{ title }]);
   });
 
+  it("is not green while it does not know whose a cordon is", async () => {
+    const { nomad, aws } = stack.cluster;
+    const node = nomad.node(stack.cluster.nodeId(ID));
+    nomad.writes.setEligibility(node, false);
+    onTestFinished(() => nomad.writes.setEligibility(node, true));
+    const cluster = watch();
+    aws.faults.deny("dynamodb:Query");
+    await cluster.sources.nomad.refresh();
+    aws.faults.heal();
+    const others = [...Object.values(cluster.sources), ...Object.values(cluster.raft)];
+    await Promise.all(others.map((source) => source.refresh()));
+    expect(shown(cluster).tone).toBe("idle");
+  });
+
   it("is green beside a Vault that does not store its data in Raft", async () => {
     const vault = await startScriptedServer((_heard, response) =>
       reply(response, 404, { errors: ["1 error occurred:\n\t* unsupported path\n\n"] }),

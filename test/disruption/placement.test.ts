@@ -359,3 +359,24 @@ test("the verdict on a drain does not depend on how its allocations are listed",
   expect(fits([...others, { ...shop, count: 2 }])).toBe(verdict);
   expect(fits([shop, ...others.toReversed(), shop], hosts.toReversed())).toBe(verdict);
 });
+
+test.each([
+  ["one rack", { a: "r1", b: "r2", b2: "r2" }, true],
+  ["several racks", { a: "r1", b: "r2", b2: "r3" }, undefined],
+])(
+  "a distinct_property on racks waits for a zone only if each has one: %s",
+  (_, racks, needsZone) => {
+    const sibling = { namespace: "default", jobId: "shop", group: "g", resources: {}, ports: [] };
+    const [origin, ...hosts] = Object.entries(racks).map(([name, rack]) => {
+      const { properties, ...rest } = host(rack);
+      const zone = ["attr.platform.aws.placement.availability-zone", name[0]];
+      return { ...rest, properties: new Map([...properties, zone]), allocations: [sibling] };
+    });
+    const wanted = demand(where("meta.rack", "distinct_property"));
+    const [unplaced] = simulatePlacement([wanted], hosts, { origin }).unplaced;
+    expect([unplaced.why, unplaced.needsZone]).toEqual([
+      expect.stringContaining("distinct_property"),
+      needsZone,
+    ]);
+  },
+);
