@@ -14,7 +14,8 @@ import { round } from "./measure.ts";
 import { NODE_RESOURCES } from "./size-cluster.ts";
 import { gapOf, type Invocation, type Stage, stageOf, startProcess } from "./size-stage.ts";
 
-const CLUSTER = { nodes: 500, ended: 40_000, running: 1_500, queued: 10_000 };
+const NODES = 500;
+const CLUSTER = { ended: 40_000, running: 1_500, queued: 10_000 };
 const ROLLED = 10;
 /** The parameterized jobs whose runs these are. */
 const PARENTS = 7;
@@ -29,12 +30,22 @@ const NAMES: readonly FunctionName[] = [
 const WARM_UP_SECONDS = 360;
 const MEASURED_MINUTES = 3;
 
-/** The busy cluster, and for comparison the same one without builds. */
-export async function busySize(program: string, flags: { routes?: boolean; "no-roll"?: boolean }) {
+interface Flags {
+  readonly nodes?: string;
+  readonly "nomad-ms"?: string;
+  readonly routes?: boolean;
+  readonly "no-roll"?: boolean;
+}
+
+/** The busy cluster in each size. At its default size, the same one without builds goes first, for comparison. */
+export async function busySize(program: string, flags: Flags) {
   const lines: Record<string, unknown>[] = [];
-  for (const cluster of ["idle", "busy"]) {
-    const stage = await stageOf(CLUSTER.nodes, program, [3]);
-    stage.world.groupOf("default").minSize = CLUSTER.nodes;
+  const runs =
+    flags.nodes?.split(",").map((nodes) => ({ cluster: "busy", nodes: Number(nodes) })) ??
+    ["idle", "busy"].map((cluster) => ({ cluster, nodes: NODES }));
+  for (const { cluster, nodes } of runs) {
+    const stage = await stageOf(nodes, program, flags["nomad-ms"], [3]);
+    stage.world.groupOf("default").minSize = nodes;
     if (cluster === "busy") await addBuilds(stage);
     const functions = startFunctions(stage);
     await functions.play(WARM_UP_SECONDS);
@@ -45,7 +56,7 @@ export async function busySize(program: string, flags: { routes?: boolean; "no-r
       bytes / 1e6 / MEASURED_MINUTES,
     ]);
     lines.push({
-      cluster,
+      ...{ cluster, nodes },
       nomadMegabytesPerMinute: round(routes.reduce((sum, [, megabytes]) => sum + megabytes, 0)),
       ...(flags.routes && { routes: routes.filter(([, megabytes]) => megabytes > 0.1) }),
       gap: (await gapOf("sweep", stage)) || (await gapOf("scale-pools", stage)),
@@ -53,7 +64,7 @@ export async function busySize(program: string, flags: { routes?: boolean; "no-r
       ...(cluster === "busy" && !flags["no-roll"] && { roll: await roll(stage, functions) }),
     });
     const worst = functions.end();
-    if (cluster === "busy") lines.push(...worst.map((each) => ({ cluster, ...each })));
+    if (cluster === "busy") lines.push(...worst.map((each) => ({ cluster, nodes, ...each })));
     await stage.face.close();
   }
   return lines;

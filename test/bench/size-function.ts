@@ -13,7 +13,7 @@ import { composeHandler } from "../../local/stack/functions.ts";
 /** How long a server takes to make and send a large answer. */
 const MILLISECONDS_PER_MEGABYTE = 20;
 
-const { name, environment, processorShare } = JSON.parse(process.argv[2]);
+const { name, environment, processorShare, nomadMilliseconds } = JSON.parse(process.argv[2]);
 
 function processorMilliseconds(): number {
   const { user, system } = process.cpuUsage();
@@ -81,6 +81,7 @@ function metered<Client>(client: Client): Client {
 const answers = new Map<number, (answer: unknown) => void>();
 let sent = 0;
 const network = new NetworkModel(clock, environment.config);
+if (nomadMilliseconds) network.milliseconds.nomad = Number(nomadMilliseconds);
 const surroundings = network.before({
   ...DEPLOYED,
   clock,

@@ -57,7 +57,12 @@ export async function gapOf(name: FunctionName, { documents }: Stage): Promise<s
 
 export type Stage = Awaited<ReturnType<typeof stageOf>>;
 
-export async function stageOf(nodes: number, program: string, replicas?: readonly number[]) {
+export async function stageOf(
+  nodes: number,
+  program: string,
+  nomadMilliseconds?: string,
+  replicas?: readonly number[],
+) {
   const { world, surroundings } = await clusterOf(nodes, replicas);
   const { aws, config } = world;
   const face = await startAwsFace(aws);
@@ -100,6 +105,7 @@ export async function stageOf(nodes: number, program: string, replicas?: readonl
     world,
     face,
     program,
+    nomadMilliseconds,
     environmentOf,
     answer,
     standIns,
@@ -133,6 +139,7 @@ export function startProcess(
     name,
     environment: stage.environmentOf(name),
     processorShare: shareOf(megabytes),
+    nomadMilliseconds: stage.nomadMilliseconds,
   };
   const child = fork(stage.program, [JSON.stringify(given)], {
     // Lambda leaves the old generation nine tenths of the function's memory, and the two semi-spaces the rest.

@@ -30,6 +30,7 @@ export async function size(flags: {
   function?: string;
   routes?: boolean;
   busy?: boolean;
+  "nomad-ms"?: string;
 }) {
   // scale-pools goes first, since the sweep reads its list of services.
   const names = [...new Set(["scale-pools", ...FUNCTION_NAMES] as const)].filter(
@@ -39,8 +40,8 @@ export async function size(flags: {
   const lines: Record<string, unknown>[] = [];
   try {
     const program = await bundle(folder);
-    for (const nodes of flags.nodes?.split(",").map(Number) ?? (flags.busy ? [] : SIZES)) {
-      const stage = await stageOf(nodes, program);
+    for (const nodes of flags.busy ? [] : (flags.nodes?.split(",").map(Number) ?? SIZES)) {
+      const stage = await stageOf(nodes, program, flags["nomad-ms"]);
       const { jobs, allocations } = stage.world.nomad.state;
       const cluster = { nodes, jobs: jobs.size, allocations: allocations.size };
       for (const name of names)

@@ -250,6 +250,11 @@ export class ApiHttp {
   }
 }
 
+/** Whether a call has failed because its response exceeds the size limit. */
+export function isTooLarge(error: unknown): boolean {
+  return error instanceof PortError && error.cause instanceof ResponseTooLargeError;
+}
+
 function isTransient(error: Error): boolean {
   if (!(error instanceof PortError) || error instanceof OutOfTime) return false;
   return error.kind === "unavailable" || error.kind === "throttled";

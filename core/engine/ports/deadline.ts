@@ -24,8 +24,10 @@ export class OutOfTime extends PortError {
 
 /** A bulk read has used up its time. What it has read is cached, so another attempt gets further. */
 export class PartlyRead extends PortError {
-  constructor(system: string, read: number, all: number, what: string) {
-    super(system, "unavailable", `Drover has read ${read} of ${all} ${what} so far`);
+  /** @param all undefined for a paged list, whose length shows only at its end. */
+  constructor(system: string, read: number, all: number | undefined, what: string) {
+    const count = all === undefined ? read : `${read} of ${all}`;
+    super(system, "unavailable", `Drover has read ${count} ${what} so far`);
   }
 }
 
