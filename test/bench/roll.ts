@@ -1,4 +1,5 @@
 import { secondsBetween } from "../../core/contracts/util/time.ts";
+import { restartsIn } from "../helpers/dense.ts";
 import { RealLimits } from "../helpers/real-limits.ts";
 import { round } from "./measure.ts";
 import { Traffic, templates } from "./traffic.ts";
@@ -82,11 +83,4 @@ async function start(world: RealLimits, flags: Flags): Promise<Traffic> {
   await world.startServices(15, templates);
   world.milliseconds.nomad = Number(flags["nomad-ms"] ?? world.milliseconds.nomad);
   return new Traffic(world);
-}
-
-/** How often each service with a single replica was moved by a drain. */
-function restartsIn({ cluster: { nomad } }: RealLimits): number[] {
-  const singles = [...nomad.state.jobs].filter(([, { count }]) => count === 1);
-  const moves = singles.map(([key]) => nomad.state.ofJob(key).filter(({ migrate }) => migrate));
-  return moves.map(({ length }) => length);
 }
