@@ -1,4 +1,5 @@
 import { afterAll, beforeAll, describe } from "vitest";
+import { bulkReadsContract } from "./bulk-reads.ts";
 import type { Cluster } from "./clusters.ts";
 import { collectionContract } from "./collection.ts";
 import { deploymentsContract } from "./deployments.ts";
@@ -32,7 +33,7 @@ const PARTS = {
     collectionContract,
   ],
   jobs: [settingsContract, groupsContract, schedulingContract, detailsContract],
-  volumes: [failuresContract, volumesContract],
+  volumes: [failuresContract, volumesContract, bulkReadsContract],
   tasks: [probesContract, causesContract, taskStatesContract],
   drains: [systemJobsContract, drainContract],
   losses: [rollingContract, lossContract],
