@@ -1,14 +1,30 @@
-// The figures of docs/reference/drain-rules.md, "Limits": a drain's admission has to fit into one invocation.
+// Nomad is slow, but answers every request. docs/reference/drain-rules.md, "With a slow Nomad", has the rules.
 import { expect, it } from "vitest";
+import { denseCluster, restartsIn } from "../helpers/dense.ts";
 import { gateRow, outsideGate } from "../helpers/gate.ts";
 import { RealLimits } from "../helpers/real-limits.ts";
 import { GROUP } from "../helpers/scenario.ts";
 
-const LIMITS = [
-  { allocations: 4, finishesAt: 1_250, isStuckAt: 1_500 },
-  { allocations: 10, finishesAt: 750, isStuckAt: 1_000 },
-  { allocations: 30, finishesAt: 250, isStuckAt: 500 },
-];
+// If the roll lifted its cordon, replicas would move to outdated nodes, and then again.
+it.each(
+  gateRow([
+    { allocations: 30, ms: 1_000 },
+    { allocations: 30, ms: 500 },
+    { allocations: 100, ms: 500 },
+    // The admission outlasts the time limit of a trial's cordon.
+    { allocations: 150, ms: 1_500 },
+  ]),
+)(
+  "a roll of nodes with $allocations allocations restarts each single replica once if Nomad answers in $ms ms",
+  async (cell) => {
+    const world = await denseCluster(cell, { isSettled: true });
+    world.roll();
+    await world.wait(() => world.run?.finished, 2 * 3_600);
+
+    expect(world.run.finished?.outcome).toBe("done");
+    expect(Math.max(...restartsIn(world))).toBe(1);
+  },
+);
 
 /** Rolls eight nodes at their group's maximum, until the run ends or the minutes have passed. */
 async function roll(allocations, milliseconds, minutes) {
@@ -23,30 +39,33 @@ async function roll(allocations, milliseconds, minutes) {
   return world;
 }
 
-it.each(gateRow(LIMITS))(
-  "a roll of nodes with $allocations allocations is stuck and sets off an alarm if Nomad answers in $isStuckAt ms",
-  async ({ allocations, isStuckAt }) => {
-    const world = await roll(allocations, isStuckAt, 60);
+/** So slow that the answers which the disruption check needs together don't fit into one invocation. */
+const STUCK_MILLISECONDS = 2_500;
 
-    expect(world.run.waiting.detail).toContain("Drover ran out of time before nomad answered");
-    expect(world.alarmStates("drain-client", "nomad-unavailable").at(-1)).toBe("ALARM");
-    expect(world.killed).toBe(0);
-  },
-);
+it("a roll is stuck and sets off an alarm if Nomad is too slow for any disruption check", async () => {
+  const world = await roll(4, STUCK_MILLISECONDS, 60);
+
+  expect(world.run.waiting.detail).toContain("Drover ran out of time before nomad answered");
+  expect(world.alarmStates("drain-client", "nomad-unavailable").at(-1)).toBe("ALARM");
+  expect(world.killed).toBe(0);
+});
 
 outsideGate(() => {
-  it.each(LIMITS)(
-    "a roll of nodes with $allocations allocations finishes if Nomad answers in $finishesAt ms",
-    async ({ allocations, finishesAt }) => {
-      const world = await roll(allocations, finishesAt, 60);
+  it.each([
+    { allocations: 4, ms: 1_500 },
+    { allocations: 10, ms: 1_000 },
+    { allocations: 30, ms: 500 },
+  ])(
+    "a roll at the group's maximum with $allocations allocations on each node finishes if Nomad answers in $ms ms",
+    async ({ allocations, ms }) => {
+      const world = await roll(allocations, ms, 60);
 
       expect(world.run.finished?.outcome).toBe("done");
     },
   );
 
   it("a roll that a slow Nomad holds up ends, names the skipped nodes, and leaves them eligible", async () => {
-    const [{ allocations, isStuckAt }] = LIMITS;
-    const world = await roll(allocations, isStuckAt, 360);
+    const world = await roll(4, STUCK_MILLISECONDS, 360);
     const { cluster, oldInstances, run } = world;
 
     expect(run.finished?.outcome).toBe("incomplete");
