@@ -64,6 +64,12 @@ export async function withStoredChecks<Read extends { readonly isComplete: boole
   return undefined;
 }
 
+/** Keeps the record small once the drain has begun. */
+export function forgetCheckResults(pass: Pass): void {
+  const { checksRead } = pass.record.progress;
+  if (checksRead) noteCheckFindings(pass, { checksRead: { ...checksRead, results: [] } });
+}
+
 function byPass(
   results: ReadonlyMap<string, Result>,
 ): { at: Date; passing: string[]; failing: string[] }[] {

@@ -55,7 +55,7 @@ describe("a voluntary drain", () => {
       await world.wait(() => world.run?.finished, 1_200);
       expect(world.run.finished?.outcome).toBe("done");
       expect(world.ports.counted.get(METRICS.checksUnread)).toBeUndefined();
-      expect(await storedChecks(world)).toBeUndefined();
+      expect((await storedChecks(world))?.results ?? []).toEqual([]);
     },
   );
 

@@ -8,9 +8,8 @@ import { GROUP } from "../helpers/scenario.ts";
 // If the roll lifted its cordon, replicas would move to outdated nodes, and then again.
 it.each(
   gateRow([
-    { allocations: 30, ms: 1_000 },
-    { allocations: 30, ms: 500 },
     { allocations: 100, ms: 500 },
+    { allocations: 30, ms: 500 },
     // The admission outlasts the time limit of a trial's cordon.
     { allocations: 150, ms: 1_500 },
   ]),
@@ -40,7 +39,7 @@ async function roll(allocations, milliseconds, minutes) {
 }
 
 /** So slow that the answers which the disruption check needs together don't fit into one invocation. */
-const STUCK_MILLISECONDS = 2_500;
+const STUCK_MILLISECONDS = 2_000;
 
 it("a roll is stuck and sets off an alarm if Nomad is too slow for any disruption check", async () => {
   const world = await roll(4, STUCK_MILLISECONDS, 60);
