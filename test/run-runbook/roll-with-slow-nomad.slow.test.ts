@@ -25,10 +25,10 @@ it.each(
   },
 );
 
-/** Rolls eight nodes at their group's maximum, until the run ends or the minutes have passed. */
-async function roll(allocations, milliseconds, minutes) {
-  const world = new RealLimits({ nodes: 8, slots: Math.max(20, 2 * allocations) });
-  Object.assign(world.cluster.aws.autoScaling.group(GROUP), { minSize: 8, maxSize: 8 });
+/** Rolls nodes at their group's maximum, until the run ends or the minutes have passed. */
+async function roll(allocations, milliseconds, minutes, nodes = 8) {
+  const world = new RealLimits({ nodes, slots: Math.max(20, 2 * allocations) });
+  Object.assign(world.cluster.aws.autoScaling.group(GROUP), { minSize: nodes, maxSize: nodes });
   await world.startServices(allocations);
   // Until the sweep trusts Nomad's leader.
   await world.clock.advance(480);
@@ -64,7 +64,7 @@ outsideGate(() => {
   );
 
   it("a roll that a slow Nomad holds up ends, names the skipped nodes, and leaves them eligible", async () => {
-    const world = await roll(4, STUCK_MILLISECONDS, 360);
+    const world = await roll(4, STUCK_MILLISECONDS, 360, 5);
     const { cluster, oldInstances, run } = world;
 
     expect(run.finished?.outcome).toBe("incomplete");
