@@ -172,8 +172,8 @@ describe("a forced drain", () => {
 
   it.each([
     { ms: 1_500, kilobytes: 25, within: 25, alarms: [] },
-    // More than 24 MB in all, so the jobs are read one by one.
-    { ms: 1_500, kilobytes: 140, within: 60, alarms: expect.any(Array) },
+    // More than 12 MB in all, so the jobs are read one by one.
+    { ms: 1_500, kilobytes: 70, within: 45, alarms: expect.any(Array) },
   ])(
     "of a Spot node with 180 jobs of $kilobytes KB begins within $within s if Nomad answers in $ms ms",
     async ({ ms, kilobytes, within, alarms }) => {
