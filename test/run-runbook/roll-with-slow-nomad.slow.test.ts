@@ -25,10 +25,10 @@ it.each(
   },
 );
 
-/** Rolls nodes at their group's maximum, until the run ends or the minutes have passed. */
-async function roll(allocations, milliseconds, minutes, nodes = 8) {
-  const world = new RealLimits({ nodes, slots: Math.max(20, 2 * allocations) });
-  Object.assign(world.cluster.aws.autoScaling.group(GROUP), { minSize: nodes, maxSize: nodes });
+/** Rolls eight nodes at their group's maximum, until the run ends or the minutes have passed. */
+async function roll(allocations, milliseconds, minutes) {
+  const world = new RealLimits({ nodes: 8, slots: Math.max(20, 2 * allocations) });
+  Object.assign(world.cluster.aws.autoScaling.group(GROUP), { minSize: 8, maxSize: 8 });
   await world.startServices(allocations);
   // Until the sweep trusts Nomad's leader.
   await world.clock.advance(480);
@@ -64,14 +64,14 @@ outsideGate(() => {
   );
 
   it("a roll that a slow Nomad holds up ends, names the skipped nodes, and leaves them eligible", async () => {
-    const world = await roll(4, STUCK_MILLISECONDS, 360, 5);
+    const world = await roll(4, STUCK_MILLISECONDS, 360);
     const { cluster, oldInstances, run } = world;
 
     expect(run.finished?.outcome).toBe("incomplete");
-    expect(oldInstances).not.toEqual([]);
-    for (const id of oldInstances) {
-      expect(run.finished.why).toContain(id);
+    expect(oldInstances).toHaveLength(8);
+    expect(oldInstances.filter((id) => run.finished.why.includes(id))).toHaveLength(5);
+    expect(run.finished.why).toContain("and 3 more");
+    for (const id of oldInstances)
       expect(cluster.nomad.node(cluster.nodeId(id)).eligible).toBe(true);
-    }
   });
 });
