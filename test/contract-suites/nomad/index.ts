@@ -33,7 +33,7 @@ const PARTS = {
     collectionContract,
   ],
   jobs: [settingsContract, groupsContract, schedulingContract, detailsContract],
-  volumes: [failuresContract, volumesContract, bulkReadsContract],
+  volumes: [bulkReadsContract, failuresContract, volumesContract],
   tasks: [probesContract, causesContract, taskStatesContract],
   drains: [systemJobsContract, drainContract],
   losses: [rollingContract, lossContract],
