@@ -13,6 +13,9 @@ const MAX_AGE_SECONDS = 900;
 /** A result that is valid at the start of a pass has to last until its end. */
 const VALID_SECONDS = MAX_AGE_SECONDS - TIMINGS.functionTimeoutSeconds;
 
+/** Several passes. */
+const INTERRUPTED_SECONDS = 4 * TIMINGS.functionTimeoutSeconds;
+
 /** The wait of a disruption check that continues in the next pass. */
 export const READING_CHECKS: Obstacle = {
   why: "Nomad answers slowly: Drover has yet to read all health checks of the node's services",
@@ -40,7 +43,10 @@ export async function withStoredChecks<Read extends { readonly isComplete: boole
     for (const id of failing) results.set(id, { passes: false, at });
   }
   const known = results.size;
-  const { unfinishedSince = beganAt, advancedAt = beganAt } = stored ?? {};
+  const { advancedAt = beganAt } = stored ?? {};
+  // While the drain waits for something else, such as the disruption budget, no check is read.
+  const isContinued = secondsBetween(advancedAt, beganAt) < INTERRUPTED_SECONDS;
+  const unfinishedSince = (isContinued && stored?.unfinishedSince) || beganAt;
   let found: Read | undefined;
   try {
     found = await read({

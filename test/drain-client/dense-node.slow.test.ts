@@ -117,6 +117,31 @@ describe("a voluntary drain", () => {
     expect(reads.size).toBe(88);
   });
 
+  it("raises no alarm for the time in which it has waited for something else", async () => {
+    const world = await replacing({ allocations: 100, ms: 500 });
+    while (!(await storedChecks(world))?.unfinishedSince) await world.clock.advance(1);
+    const { suspended } = world.cluster.aws.autoScaling.group(world.config.groups[0].name);
+    suspended.add("Launch");
+    await world.clock.advance(1_000);
+    suspended.clear();
+
+    expect(await untilDrain(world, 300)).toBeLessThan(300);
+    expect(world.ports.counted.get(METRICS.nomadUnavailable)).toBeUndefined();
+  });
+
+  it("has a dry run with its moves, which names the checks that it has not read", async () => {
+    const world = await denseCluster({ allocations: 100, ms: 500 });
+    world.ask("Drain Nodes", { nodes: [world.first], dryRun: true });
+    await world.wait(() => world.run?.finished, 120);
+
+    expect(world.run.finished?.why).toBe("1 of 1 nodes would go ahead");
+    const lines = world.runJournal;
+    expect(lines.filter(({ move }) => move)).toHaveLength(100);
+    expect(lines.find(({ code }) => code === "unverified").why).toContain(
+      "still passes its checks",
+    );
+  });
+
   it("reads the replicas of many namespaces in one list", async () => {
     const job = (n: number) => ({ namespace: `team-${n}` });
     const world = await replacing({ allocations: 60, ms: 1_500, checks: "consul" }, { job });
