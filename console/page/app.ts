@@ -10,10 +10,12 @@ import { NodeList, page } from "./pages.ts";
 import { badge, button, heading, icon, iconButton, mark, type Open, relative } from "./parts.ts";
 import { RunbookDialog } from "./runbook.ts";
 
+/** Such as `#/services/shop/web?range=day`. The slashes in an id may be encoded. */
+const ADDRESS = /^#\/([^/?]*)\/?([^?]*)\??(.*)/;
+
 function App() {
-  const [, first, second = "", range = ""] = useBrowser("hashchange", () => location.hash).split(
-    "/",
-  );
+  const [, first, second = "", choices = ""] =
+    ADDRESS.exec(useBrowser("hashchange", () => location.hash)) ?? [];
   const { list, title } = PAGES.find((each) => each.list === first) ?? PAGES[0];
   // Unlike decodeURIComponent, this does not throw for an address that was cut off.
   const id = new URLSearchParams(`id=${second}`).get("id") ?? "";
@@ -23,7 +25,7 @@ function App() {
   // The answer to a dialog that was closed must not count for the next one.
   const dryRunId = dryRun.of === action ? dryRun.id : "";
   const [open] = useState<Open>(() => (opened: Action) => setAction({ ...opened }));
-  const live = useLive(list, id, range, dryRunId);
+  const live = useLive(list, id, choices, dryRunId);
   const { view } = live;
   const isLive = live.connection === "live";
   const needs = view?.status.needs.length ?? 0;

@@ -58,7 +58,7 @@ export interface Live {
 const SILENT_MILLISECONDS = 8_000;
 
 /** Follows the one stream of this tab. A hidden tab closes it, so that nothing is read for nobody. */
-export function useLive(list: string, id: string, range: string, dryRun: string): Live {
+export function useLive(list: string, id: string, choices: string, dryRun: string): Live {
   const [live, setLive] = useState<Live>({ connection: "connecting", heardAt: 0, nodes: [] });
   const isHidden = useBrowser("visibilitychange", () => document.hidden);
   const dismissed = useBrowser("storage", readDismissed);
@@ -66,7 +66,7 @@ export function useLive(list: string, id: string, range: string, dryRun: string)
     const become = (connection: Live["connection"]) =>
       setLive((before) => ({ ...before, connection }));
     if (isHidden) return become("connecting");
-    const query = new URLSearchParams({ key: key(), list, id, range, dryRun });
+    const query = new URLSearchParams({ key: key(), list, id, choices, dryRun });
     for (const need of dismissed.match(/\S+/g) ?? []) query.append("dismissed", need);
     const events = new EventSource(`/events?${query}`);
     const byId = new Map<string, NodeView>();
@@ -100,7 +100,7 @@ export function useLive(list: string, id: string, range: string, dryRun: string)
       clearTimeout(silence);
       events.close();
     };
-  }, [list, id, range, dryRun, isHidden, dismissed]);
+  }, [list, id, choices, dryRun, isHidden, dismissed]);
   return live;
 }
 

@@ -55,13 +55,14 @@ export function jobPage(cluster: Cluster, id: string, chosen: string): OpenPage 
   const sources = last?.id === id ? last.sources : openSources(cluster, job);
   lastOpened.set(cluster, { id, sources });
   const { details, history, logs, actions } = sources;
-  const range = RANGE_NAMES.find((name) => name === chosen) ?? "hour";
+  const range =
+    RANGE_NAMES.find((name) => name === new URLSearchParams(chosen).get("range")) ?? "hour";
   const metrics = new Source("Charts", RANGES[range].stepSeconds > 60 ? 120 : 30, () =>
     askJobMetrics({ ...cluster, table: async () => cluster.table }, job, range),
   );
   const ranges = RANGE_NAMES.map((name) => ({
     text: name,
-    href: `${hrefOf(job)}/${name}`,
+    href: `${hrefOf(job)}?range=${name}`,
     isCurrent: name === range,
   }));
 

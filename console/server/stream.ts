@@ -26,8 +26,8 @@ const PAUSE_MILLISECONDS = { least: 100, most: 500 };
 /**
  * The server-sent events of one browser: everything first, then what has changed. Sources are read only from here, so
  * nothing is read while nobody looks.
- * @param query `list` and `id` name the page, `range` that of its charts, `dryRun` the dry run that its dialog
- * shows, and `dismissed` the keys of the needs that its user has dismissed.
+ * @param query `list` and `id` name the page, `choices` is the query of its address, `dryRun` the dry run that its
+ * dialog shows, and `dismissed` the keys of the needs that its user has dismissed.
  */
 export async function* streamUpdates(
   cluster: Cluster,
@@ -74,9 +74,11 @@ export async function* streamUpdates(
 }
 
 function openPage(cluster: Cluster, query: URLSearchParams): OpenPage {
-  const [list, id = "", range = ""] = ["list", "id", "range"].map((name) => query.get(name) ?? "");
+  const [list, id = "", choices = ""] = ["list", "id", "choices"].map(
+    (name) => query.get(name) ?? "",
+  );
   if (list === "nodes" && id) return nodePage(cluster, id);
-  if (list === "services") return id ? jobPage(cluster, id, range) : servicesPage(cluster);
+  if (list === "services") return id ? jobPage(cluster, id, choices) : servicesPage(cluster);
   if (list === "servers") return serversPage(cluster);
   if (list === "runs") return id ? runPage(cluster, id) : runsPage(cluster);
   if (list === "rotations") return rotationsPage(cluster, id);
