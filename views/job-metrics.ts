@@ -1,13 +1,12 @@
 import { readNodeRecords } from "../core/clients/aws/records.ts";
 import type { Variables } from "../core/clients/http/variables.ts";
-import { type JobVersion, readJobVersions } from "../core/clients/nomad/job-versions.ts";
+import { type DeployedVersion, readDeployedVersions } from "../core/clients/nomad/job-history.ts";
 import type { RangeQuery, Series, Steps } from "../core/clients/prometheus.ts";
-import { instanceOf } from "../core/cluster/identity.ts";
 import type { Config } from "../core/contracts/config/index.ts";
-import { NodeId } from "../core/contracts/ids.ts";
 import { counted } from "../core/contracts/util/text.ts";
 import { addSeconds } from "../core/contracts/util/time.ts";
 import { statusOf } from "../core/nodes/status.ts";
+import { nodeIdNamed, reasonsOf } from "./job-actions.ts";
 import {
   nodesQuery,
   requestQueries,
@@ -16,7 +15,7 @@ import {
   routedServices,
   SCRAPE_SECONDS,
 } from "./job-queries.ts";
-import { type JobRef, reasonsOf } from "./service-details.ts";
+import type { JobRef } from "./service-details.ts";
 import { askJobs } from "./services.ts";
 import { type Answer, answered, ask, describeMissingAnswer } from "./sources/answer.ts";
 import { askPrometheus } from "./sources/prometheus.ts";
@@ -82,14 +81,15 @@ async function readJobMetrics(
   job: JobRef,
   range: Range,
 ): Promise<JobMetrics> {
-  const nomadAnswer = await askJobs(variables, (http) => readJobVersions(http, job));
+  const nomadAnswer = await askJobs(variables, (http) => readDeployedVersions(http, job));
   const versions = answered(nomadAnswer) ?? [];
   const measured = { namespace: job.namespace, name: versions[0]?.name ?? job.jobId };
   const { stepSeconds, count } = RANGES[range];
-  // Ignore job versions that were replaced before the range: their service names may belong to another job by now.
-  const end = new Date(Math.floor(Date.now() / 1_000) * 1_000);
+  // The steps keep their times from one read to the next, and so do the marks of restarts.
+  const end = new Date(Math.floor(Date.now() / 1_000 / SCRAPE_SECONDS) * SCRAPE_SECONDS * 1_000);
   const start = addSeconds(end, -count * stepSeconds);
-  const inRange = versions.filter((_, at) => (versions[at - 1]?.submittedAt ?? start) >= start);
+  // Ignore job versions that were replaced before the range: their service names may belong to another job by now.
+  const inRange = versions.filter((_, at) => (versions[at - 1]?.createdAt ?? start) >= start);
   const routed = routedServices(
     inRange.flatMap(({ services }) => services),
     job.namespace,
@@ -113,7 +113,7 @@ async function readJobMetrics(
   ]);
   const drains = await ask(async () => readDrains(await table(), nodes, times));
   const marks = [
-    ...versions.map(markOf),
+    ...versions.flatMap(markOf),
     ...restartMarks(restarts, times, stepSeconds),
     ...(answered(drains) ?? []),
   ]
@@ -128,6 +128,8 @@ async function readJobMetrics(
       : `Requests and deployments are not shown. ${describeMissingAnswer("Nomad", nomadAnswer)}`,
     drains.kind !== "said" &&
       `Drains are not shown. ${describeMissingAnswer("Drover's table", drains)}`,
+    nodes.some(({ labels: { node = "" } }) => !nodeIdNamed(node)) &&
+      "Drains are not marked for nodes with host names.",
   ].flatMap((note) => note || []);
   return { range, stepSeconds, times, series: Object.fromEntries(series), marks, notes };
 }
@@ -137,10 +139,10 @@ function rounded(value: number | null): number | null {
   return value >= 100 ? Math.round(value) : Number(value.toPrecision(3));
 }
 
-function markOf({ version, submittedAt: at, isStopped, scaledTo }: JobVersion): Mark {
+function markOf({ version, createdAt: at, isStopped, scaledTo }: DeployedVersion): Mark | [] {
   const scaled = scaledTo !== undefined && `scaled the job to ${counted(scaledTo, "replica")}`;
   const what = isStopped ? "stopped the job" : scaled || "was deployed";
-  return { at, kind: "deployment", text: `Version ${version} ${what}.` };
+  return at ? { at, kind: "deployment", text: `Version ${version} ${what}.` } : [];
 }
 
 /** Each mark has the end time of its step. */
@@ -168,7 +170,7 @@ async function readDrains(
 ): Promise<Mark[]> {
   const presence = new Map(
     nodes.flatMap(({ labels: { node: name = "" }, values }) => {
-      const id = NodeId.safeParse(instanceOf({ name }) ?? name).data;
+      const id = nodeIdNamed(name);
       return id ? [[id, values] as const] : [];
     }),
   );

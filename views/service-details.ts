@@ -1,28 +1,31 @@
-import { readNodeRecords } from "../core/clients/aws/records.ts";
 import type { ApiHttp } from "../core/clients/http/api.ts";
 import {
   type JobAllocation,
   type JobEvent,
   readJobAllocations,
   readReservations,
+  readRunAllocations,
   readVitals,
   type Vitals,
 } from "../core/clients/nomad/job-details.ts";
 import { jobName } from "../core/cluster/job-names.ts";
-import { NodeId } from "../core/contracts/ids.ts";
-import type { NodeItem } from "../core/contracts/stored/node-item.ts";
-import type { ServiceRow } from "../core/contracts/stored/services.ts";
+import { RECENT_MINUTES } from "../core/cluster/replicas.ts";
+import type { Repair, ServiceRow } from "../core/contracts/stored/services.ts";
 import { oneLine } from "../core/contracts/util/text.ts";
-import { harmKindOf, statusOf } from "../core/nodes/status.ts";
-import { readRuns, readUnfinished, type TableConnection } from "./sources/table.ts";
+import { secondsBetween } from "../core/contracts/util/time.ts";
 
 export type JobRef = Pick<ServiceRow, "namespace" | "jobId">;
 
+/** As `jobName`, but an id with a slash gets its namespace: `billing/web` could also be the job `web` in `billing`. */
+export function uniqueName(job: JobRef): string {
+  return job.jobId.includes("/") ? `${job.namespace}/${job.jobId}` : jobName(job);
+}
+
 /** What Nomad says about a job beyond its rows in the list of services. */
 export interface JobDetails {
-  /** Running allocations first, then the newest, up to a limit. */
+  /** The first of `all`, up to a limit. Those with failing checks count as failed. */
   readonly allocations: readonly ShownAllocation[];
-  /** All allocations, including those beyond the limit. */
+  /** All allocations, in the order of `readAllocations`. */
   readonly all: readonly JobAllocation[];
   /** Oldest first. */
   readonly events: readonly JobEvent[];
@@ -34,35 +37,78 @@ export interface ShownAllocation extends Omit<JobAllocation, "events">, Partial<
 
 /** Each allocation that runs costs two requests to its client. */
 const MAX_ALLOCATIONS = 20;
+/** How many allocations that belong to the past are shown: so many that have failed, and so many others. */
 const MAX_ENDED = 3;
 const MAX_EVENTS = 10;
 
 export async function readJobDetails(http: ApiHttp, job: JobRef): Promise<JobDetails> {
-  const [all, reservations] = await Promise.all([
-    readJobAllocations(http, job),
-    readReservations(http, job),
+  const all = await readAllocations(http, job);
+  const ended = all.filter((each) => !each.isRunning && !hasFailed(each)).slice(MAX_ENDED);
+  const omitted = new Set([...ended, ...all.filter(isPastFailure).slice(MAX_ENDED)]);
+  const shown = all.filter((each) => !omitted.has(each)).slice(0, MAX_ALLOCATIONS);
+  const ids = shown.map(({ id }) => id);
+  const [reservations, vitals] = await Promise.all([
+    readReservations(http, job, ids),
+    Promise.all(shown.map(({ id, status }) => status === "running" && readVitals(http, job, id))),
   ]);
-  const running = all.filter(({ isRunning }) => isRunning).length;
-  const shown = all.slice(0, Math.min(MAX_ALLOCATIONS, running + MAX_ENDED));
-  const allocations = shown.map(async ({ events: _events, ...each }) => ({
-    ...each,
-    ...(each.status === "running" && (await readVitals(http, job, each.id))),
-    reserved: reservations.get(each.group),
-  }));
+  const allocations = shown
+    .map(({ events: _events, ...each }, index) => ({
+      ...each,
+      ...vitals[index],
+      reserved: reservations.get(each.id),
+    }))
+    .sort((a, b) => Number(hasFailed(b)) - Number(hasFailed(a)));
   const events = all
     .flatMap((each) => each.events)
     .sort((a, b) => a.at.getTime() - b.at.getTime())
     .slice(-MAX_EVENTS)
     .map((event) => ({ ...event, message: oneLine(event.message, 500) }));
-  return { allocations: await Promise.all(allocations), all, events };
+  return { allocations, all, events };
+}
+
+/**
+ * A job's allocations, or those of its runs: first those that fail now, then the latest earlier failures, those that
+ * run, and the rest. Within each kind the newest come first.
+ */
+export async function readAllocations(http: ApiHttp, job: JobRef): Promise<JobAllocation[]> {
+  const own = await readJobAllocations(http, job);
+  const all = own.length > 0 ? own : await readRunAllocations(http, job);
+  const first = [
+    ...all.filter((each) => hasFailed(each) && !isPastFailure(each)),
+    ...all.filter(isPastFailure).slice(0, MAX_ENDED),
+  ];
+  return [...new Set([...first, ...all])];
+}
+
+/** Whether an allocation has failed or is lost, has started unhealthy, has just crashed, or fails its checks. */
+export function hasFailed(allocation: Omit<ShownAllocation, "reserved">): boolean {
+  const { status, isRunning, healthy, crashedAt, checks = [] } = allocation;
+  if (["failed", "lost", "unknown"].includes(status) || healthy === false) return true;
+  const hasJustCrashed = crashedAt && secondsBetween(crashedAt, new Date()) < RECENT_MINUTES * 60;
+  return isRunning && (hasJustCrashed || checks.some((check) => check.status === "failure"));
+}
+
+function isPastFailure(allocation: JobAllocation): boolean {
+  return hasFailed(allocation) && !allocation.isRunning && allocation.isSuperseded;
+}
+
+/** Such as "3 (canary)". */
+export function versionOf({ version, isCanary }: ShownAllocation): string {
+  return `${version}${isCanary ? " (canary)" : ""}`;
+}
+
+/** A task group's repair for a reader who has the job's details already, and so needs no command that shows them. */
+export function repairOnPage({ repair }: ServiceRow): Repair | undefined {
+  return repair?.command.startsWith("drover services ") ? undefined : repair;
 }
 
 /**
  * The results of an allocation's health checks. Without any, the health that Nomad determined when the allocation
  * started.
  */
-export function checksOf({ checks = [], healthy, status }: ShownAllocation): string {
+export function checksOf({ checks, healthy, status }: ShownAllocation): string {
   if (status !== "running") return "-";
+  if (!checks) return "not read";
   const failing = checks.filter((check) => check.status !== "success");
   if (failing.length > 0) return failing.map(({ name, status }) => `${name}: ${status}`).join(", ");
   if (checks.length > 0) return "passing";
@@ -80,80 +126,4 @@ export function nomadLink(address: string | undefined, { namespace, jobId }: Job
   return (
     origin && `${origin}/ui/jobs/${encodeURIComponent(jobId)}@${encodeURIComponent(namespace)}`
   );
-}
-
-/** Something that Drover did to a job, or waits to do. */
-export interface JobAction {
-  readonly at: Date;
-  readonly node: string;
-  readonly text: string;
-}
-
-const MAX_NODES = 200;
-const MAX_ACTIONS = 10;
-
-/**
- * Finds Drover's actions on a job in the records of these nodes: nodes with an operation in progress, nodes from which the
- * job's allocations have migrated, and nodes on which a run has restarted the job. A record has only its node's latest drain.
- * @returns the actions, oldest first.
- */
-export async function readActions(
-  connection: TableConnection,
-  job: JobRef,
-  allocations: readonly JobAllocation[],
-): Promise<JobAction[]> {
-  const [unfinished, runs] = await Promise.all([readUnfinished(connection), readRuns(connection)]);
-  const restarted = runs
-    .toReversed()
-    .flatMap(({ nodes = [] }) => nodes)
-    .filter(({ restarts }) => restarts?.some((each) => each.job === jobName(job)));
-  const names = [
-    ...allocations.filter(({ isMigrated }) => isMigrated).map(({ nodeName }) => nodeName),
-    ...restarted.map(({ nodeId }) => nodeId),
-  ];
-  const ids = [...new Set(names)]
-    .flatMap((name) => NodeId.safeParse(name).data ?? [])
-    .filter((id) => !unfinished.some(({ nodeId }) => nodeId === id))
-    .slice(0, MAX_NODES);
-  const finished = await readNodeRecords(connection.documents, connection.table, ids);
-  return [...unfinished, ...finished.values()]
-    .flatMap((record) => (record === "unreadable" ? [] : [...actionsIn(record, job, allocations)]))
-    .sort((a, b) => a.at.getTime() - b.at.getTime())
-    .slice(-MAX_ACTIONS);
-}
-
-function* actionsIn(
-  record: NodeItem,
-  job: JobRef,
-  allocations: readonly JobAllocation[],
-): Iterable<JobAction> {
-  const { nodeId: node, intents, waiting, finished, createdAt } = record;
-  const { activity, started, surges, restarts, harm, blockers } = statusOf(record);
-  const isThisJob = ({ namespace, jobId }: JobRef): boolean =>
-    namespace === job.namespace && jobId === job.jobId;
-  const namesThisJob = (each: { job: string }): boolean => each.job === jobName(job);
-  const at = started?.at ?? createdAt;
-  for (const { group } of surges.filter(isThisJob)) {
-    yield { at, node, text: `Added a second replica of group ${group} for the drain.` };
-  }
-  const moved = allocations.filter(({ isMigrated, nodeName }) => isMigrated && nodeName === node);
-  if (started?.isByDrover && moved.length > 0) {
-    const ids = moved.map(({ id }) => id.slice(0, 8)).join(", ");
-    yield { at, node, text: `Drained the node (${reasonsOf({ intents })}), which stopped ${ids}.` };
-  }
-  for (const { group, stoppedAt, gapSeconds } of restarts.filter(namesThisJob)) {
-    const gap = gapSeconds === undefined ? "" : ` It was down for ${gapSeconds} s.`;
-    yield { at: stoppedAt, node, text: `Restarted group ${group} on another node.${gap}` };
-  }
-  for (const kind of harm.filter(namesThisJob).map(harmKindOf)) {
-    yield { at: finished?.at ?? at, node, text: `The drain harmed the job: ${kind}.` };
-  }
-  for (const { why } of activity === "none" ? [] : blockers.filter(isThisJob)) {
-    yield { at: waiting?.since ?? at, node, text: `Waiting to drain the node: ${why}.` };
-  }
-}
-
-/** Why Drover works on a node, such as `scale-in`. */
-export function reasonsOf({ intents }: Pick<NodeItem, "intents">): string {
-  return [...new Set(intents.map(({ reason }) => reason))].join(", ");
 }

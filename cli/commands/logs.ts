@@ -2,23 +2,25 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { isThrottlingError } from "@smithy/core/retry";
 import { Command } from "commander";
 import type { ApiHttp } from "../../core/clients/http/api.ts";
-import { type JobAllocation, readLog } from "../../core/clients/nomad/job-details.ts";
+import type { JobAllocation } from "../../core/clients/nomad/job-details.ts";
 import { readJobVersions } from "../../core/clients/nomad/job-versions.ts";
+import { tailOf } from "../../core/clients/nomad/logs.ts";
 import { addSeconds, formatTime } from "../../core/contracts/util/time.ts";
 import { explain, UserError } from "../../views/errors.ts";
+import { readAllocations } from "../../views/service-details.ts";
 import { answered, ask } from "../../views/sources/answer.ts";
 import {
   askLogs,
   explainLogError,
-  findLogs,
   isDenied,
+  logsOf,
   MAX_LOGS,
   type TaskLog,
-  tailOf,
   titleOf,
 } from "../../views/sources/logs.ts";
 import { openStoredLogs, type StoredLine, sourceOf } from "../../views/sources/stored-logs.ts";
 import { checkAccount, configOption, findConfigured } from "../deployment.ts";
+import { followLogs, POLL_MILLISECONDS, TAIL_BYTES } from "../follow-logs.ts";
 import { readPastTime } from "../input.ts";
 import { print, printError } from "../output.ts";
 
@@ -56,7 +58,6 @@ Example:
     .action(printLogs);
 }
 
-const POLL_MILLISECONDS = 2_000;
 const THROTTLED_SECONDS = 10;
 /** Nodes ship their lines at different times, so each poll overlaps the previous one by this much. */
 const OVERLAP_SECONDS = 120;
@@ -147,8 +148,6 @@ function reportUnknownJob(job: string, { namespace, follow }: Options): void {
   printError(`${text}: waiting for it`);
 }
 
-const TAIL_BYTES = 32_768;
-
 async function printFromNomad(job: string, options: Options, file: string): Promise<void> {
   const since = readPastTime("--since", options.since);
   const result = await askLogs(process.env, (http) => readFromNomad(http, job, since, options));
@@ -173,7 +172,8 @@ async function readFromNomad(
   const find = async (): Promise<TaskLog[]> => {
     const isWanted = (each: JobAllocation): boolean =>
       (each.isRunning || each.changedAt >= since) && each.group === (group ?? each.group);
-    const logs = await findLogs(http, { namespace, jobId: job }, isWanted);
+    const allocations = await readAllocations(http, { namespace, jobId: job });
+    const logs = allocations.filter(isWanted).flatMap((each) => logsOf(namespace, each));
     return logs.filter((log) => log.task === (task ?? log.task));
   };
   const printLine = (log: TaskLog, message: string): void => {
@@ -201,8 +201,8 @@ async function readFromNomad(
     );
   }
   const skipped = first.splice(MAX_LOGS);
-  if (skipped.length > 0)
-    printError(`${skipped.length} more logs are not shown: pass --group or --task`);
+  const done = skipped.filter(({ isRunning }) => !follow || !isRunning);
+  if (done.length > 0) printError(`${done.length} more logs are not shown: pass --group or --task`);
   const tails = first.filter(({ isRunning }) => !follow || !isRunning).reverse();
   const read = await Promise.all(tails.map((log) => ask(() => tailOf(http, log, TAIL_BYTES))));
   for (const [index, log] of tails.entries()) {
@@ -210,29 +210,7 @@ async function readFromNomad(
     if (result?.kind === "failed") report(log, result.error);
     for (const line of result?.kind === "said" ? result.value : []) printLine(log, line);
   }
-  if (!follow) return;
-
-  const seen = new Set([...tails, ...skipped].map(titleOf));
-  const ended = Promise.withResolvers<undefined>();
-  process.stdout.once("error", () => ended.resolve(undefined));
-  let openStreams = 0;
-  const pause = () => Promise.race([sleep(POLL_MILLISECONDS, true), ended.promise]);
-  for (let logs = first, shouldContinue: boolean | undefined = true; shouldContinue; ) {
-    for (const log of logs
-      .filter((each) => !seen.has(titleOf(each)))
-      .slice(0, MAX_LOGS - openStreams)) {
-      seen.add(titleOf(log));
-      openStreams += 1;
-      readLog(http, log, { bytes: TAIL_BYTES, follow: log.isRunning }, (line) =>
-        printLine(log, line),
-      )
-        .catch((error: Error) => shouldContinue && report(log, error))
-        .catch(ended.reject)
-        .finally(() => (openStreams -= 1));
-    }
-    shouldContinue = await pause();
-    if (shouldContinue) logs = await find();
-  }
+  if (follow) await followLogs(http, { find, done: [...done, ...tails], printLine, report });
 }
 
 function format(line: StoredLine): string {

@@ -8,6 +8,7 @@ import { type Live, logIn, useBrowser, useLive } from "./live.ts";
 import { Overview } from "./overview.ts";
 import { NodeList, page } from "./pages.ts";
 import { badge, button, heading, icon, iconButton, mark, type Open, relative } from "./parts.ts";
+import { useScrollPosition } from "./places.ts";
 import { RunbookDialog } from "./runbook.ts";
 
 /** Such as `#/services/shop/web?range=day`. The slashes in an id may be encoded. */
@@ -35,9 +36,12 @@ function App() {
     document.title = `${id || title} · ${view?.setup.name ?? "Drover"}`;
   });
   useLayoutEffect(() => {
-    scrollTo(0, 0);
+    // A form belongs to the page on which it was opened.
+    setAction(undefined);
     document.querySelector("main")?.focus({ preventScroll: true });
   }, [list, id]);
+  const drawn = content(live, list, id, open);
+  useScrollPosition(`${list}/${id}`, drawn !== undefined);
 
   const entry = (
     each: (typeof PAGES)[number],
@@ -69,7 +73,7 @@ function App() {
     <nav aria-label="Pages"><div>${PAGES.map(entry)}</div></nav>
     <main tabindex="-1">
       ${isLive ? unread(view?.sources ?? []) : disconnected(live)}
-      <div class="page ${isLive ? "" : "stale"}">${content(live, list, id, open) ?? heading(id || title, "")}</div>
+      <div class="page ${isLive ? "" : "stale"}">${drawn ?? heading(id || title, "")}</div>
     </main>
     ${form}
     ${showsKeys && keysDialog(() => setShowsKeys(false))}`;
@@ -98,7 +102,7 @@ function content({ view, nodes, path, connection }: Live, list: string, id: stri
       open,
     });
   }
-  if (list === "nodes" && !id) return h(NodeList, { nodes });
+  if (list === "nodes" && !id) return h(NodeList, { nodes, sites: view.sites });
   return view.page && path === `${list}/${id}` ? page(view.page, open) : undefined;
 }
 

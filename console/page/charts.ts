@@ -3,7 +3,7 @@ import { h } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import type uPlot from "uplot";
 import type { Chart, Charts, Section } from "../server/view.ts";
-import { type Open, readable, section, utc } from "./parts.ts";
+import { type Open, section, shortTime, utc } from "./parts.ts";
 
 /** A card with charts, and the links that choose their range. */
 export function chartsCard({ ranges = [], charts, ...card }: Section, open: Open) {
@@ -27,7 +27,7 @@ function Figures(all: Charts) {
       (each) => each?.[step ?? 0]?.toLocaleString("en") ?? [],
     );
     const [value, about] = at
-      ? [values[step ?? 0] === null ? "-" : `${pointed.join(" of ")} ${unit}`, readable(utc(at))]
+      ? [values[step ?? 0] === null ? "-" : `${pointed.join(" of ")} ${unit}`, shortTime(at)]
       : [latest, `highest ${highest}`];
     return html`<figure key=${title}>
       <figcaption>
@@ -37,7 +37,7 @@ function Figures(all: Charts) {
     </figure>`;
   };
   const mark = ({ at, kind, text }: Charts["listed"][number]) =>
-    html`<li><i data-kind=${kind} /><time>${readable(utc(at))}</time><span>${text}</span></li>`;
+    html`<li><i data-kind=${kind} /><time>${shortTime(at)}</time><span>${text}</span></li>`;
   return html`
     <div class="charts">${charts.map(figure)}</div>
     <ul class="marks">

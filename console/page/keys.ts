@@ -29,7 +29,7 @@ export function listenToKeys(showHelp: () => void): () => void {
     const shortcuts: Record<string, () => void> = {
       ...Object.fromEntries(PAGES.map(({ list, key }) => [`g ${key}`, () => go(list)])),
       "g t": () => go("overview", "a.square"),
-      "/": () => go("nodes", "[type=search]"),
+      "/": focusSearch,
       j: () => move(ROWS, 1),
       k: () => move(ROWS, -1),
       t: switchTheme,
@@ -53,6 +53,12 @@ function go(list: string, focused = "main"): void {
   // The page is drawn at once, so that the next key already goes to what has the focus.
   dispatchEvent(new Event("hashchange"));
   setTimeout(() => document.querySelector<HTMLElement>(focused)?.focus());
+}
+
+function focusSearch(): void {
+  const own = document.querySelector<HTMLElement>("[type=search]");
+  if (own) own.focus();
+  else go("nodes", "[type=search]");
 }
 
 function move(selector: string, by: number): void {
@@ -82,7 +88,7 @@ export function keysDialog(onClose: () => void) {
   const all = {
     ...Object.fromEntries(PAGES.map(({ title, key }) => [title, `g ${key}`])),
     Pools: "g t",
-    "Search nodes": "/",
+    "Search this page, or else the nodes": "/",
     "Next and previous row": "j k",
     "Move between squares": "← ↑ ↓ →",
     "Light or dark theme": "t",

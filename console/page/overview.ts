@@ -14,7 +14,6 @@ import {
   nodeHref,
   note,
   type Open,
-  readable,
   relative,
   section,
   table,
@@ -41,8 +40,8 @@ export function Overview({
         Number(b.isForced) - Number(a.isForced) ||
         (a.deadlineAt ?? Number.MAX_VALUE) - (b.deadlineAt ?? Number.MAX_VALUE),
     );
-  const [needs, moreNeeds] = useFirst(status.needs, 5);
-  const [first, moreWork] = useFirst(inWork, 6);
+  const [needs, moreNeeds] = useFirst("needs", status.needs, 5);
+  const [first, moreWork] = useFirst("work", inWork, 6);
   const rows = first.map(({ node, work }) => ({
     key: node.id,
     cells: [html`${link(node.id, nodeHref(node))}<small>${node.group}</small>`, ...workCells(work)],
@@ -80,7 +79,7 @@ function need(
     ${mark(tone)}
     <div>
       <strong>${title}</strong>${since && html` <small>began ${relative(since)}</small>`}
-      <p>${unbroken(readable(why))}</p>
+      <p>${unbroken(why)}</p>
       <code>${command}</code>
       ${afterwards && html`<p>${afterwards.text}:</p><code>${afterwards.command}</code>`}
     </div>
@@ -109,7 +108,7 @@ export function workCells({
     html`<span class="whole">${reason}</span><small>${isForced ? "forced" : "voluntary"}</small>`,
     deadlineAt &&
       (left < 0 ? badge(`${duration(left)} over`, "warn") : html`<time>${duration(left)}</time>`),
-    html`<span class="muted">${readable(waitsFor)}</span>`,
+    html`<span class="muted">${waitsFor}</span>`,
   ];
 }
 

@@ -1,8 +1,9 @@
 import { html } from "htm/preact";
-import { useState } from "preact/hooks";
+import { h } from "preact";
 import type { NodeView } from "../../views/types.ts";
-import type { Page } from "../server/view.ts";
+import type { Page, Section, Site } from "../server/view.ts";
 import { chartsCard } from "./charts.ts";
+import { logsCard } from "./logs.ts";
 import { WORK_HEAD, workCells } from "./overview.ts";
 import {
   badge,
@@ -20,9 +21,11 @@ import {
   table,
   useFirst,
 } from "./parts.ts";
+import { useKept } from "./places.ts";
 
 /** A page as the server describes it. */
-export function page({ title, about, node, actions, links, columns, sections }: Page, open: Open) {
+export function page({ title, about, node, actions, links, columns, ...rest }: Page, open: Open) {
+  const { sections, isSearchable } = rest;
   const contradiction = (text: string) =>
     html`<div class="banner warn">${mark("warn")}<p><strong>Contradiction:</strong> ${text}</p></div>`;
   return [
@@ -35,8 +38,26 @@ export function page({ title, about, node, actions, links, columns, sections }: 
     node?.work &&
       card("In progress", null, table(WORK_HEAD, [{ key: node.id, cells: workCells(node.work) }])),
     columns && html`<div class="columns">${columns.map((each) => section(each, open))}</div>`,
-    sections.map((each) => (each.ranges ? chartsCard(each, open) : section(each, open))),
+    isSearchable ? h(Searchable, { sections, open }) : sections.map((each) => cardOf(each, open)),
   ];
+}
+
+function cardOf(described: Section, open: Open) {
+  if (described.ranges) return chartsCard(described, open);
+  return (described.logs ?? described.allocations)
+    ? logsCard(described, open)
+    : section(described, open);
+}
+
+/** Cards with long tables, under one search. */
+function Searchable({ sections, open }: Pick<Page, "sections"> & { readonly open: Open }) {
+  const [search, setSearch] = useKept("search", "");
+  const label = `Search ${sections.map(({ title }) => title.toLowerCase()).join(" and ")}`;
+  return html`
+    <div class="filters">
+      <input type="search" aria-label=${label} placeholder="Search by any column" value=${search} onInput=${onValue(setSearch)} />
+    </div>
+    ${sections.map((each) => section(each, open, { search }))}`;
 }
 
 const FILTERS = ["state", "group", "zone"] as const;
@@ -50,9 +71,14 @@ const ORDERS: Readonly<Record<string, (node: NodeView) => string | undefined>> =
   zone: ({ zone }) => zone,
 };
 
+interface NodeListProps {
+  readonly nodes: readonly NodeView[];
+  readonly sites: readonly Site[];
+}
+
 /** All nodes: the search at the left and the filters at the right, as in Nomad's own list of clients. */
-export function NodeList({ nodes }: { readonly nodes: readonly NodeView[] }) {
-  const [chosen, setChosen] = useState({
+export function NodeList({ nodes, sites }: NodeListProps) {
+  const [chosen, setChosen] = useKept("filters", {
     search: "",
     state: "",
     group: "",
@@ -62,14 +88,18 @@ export function NodeList({ nodes }: { readonly nodes: readonly NodeView[] }) {
   const choose = (name: keyof typeof chosen) =>
     onValue((value) => setChosen({ ...chosen, [name]: value }));
   const search = chosen.search.trim().toLowerCase();
+  const isFound = ({ id, nomadId, group }: NodeView): boolean => {
+    const site = sites.find(({ nodeIds }) => nodeIds.includes(id))?.name;
+    // The page has only the beginning of a Nomad ID.
+    const isFullId = nomadId !== undefined && search.startsWith(`${nomadId}-`);
+    return isFullId || [id, nomadId, group, site].join(" ").toLowerCase().includes(search);
+  };
   const found = nodes
     .filter((node) => FILTERS.every((name) => !chosen[name] || node[name] === chosen[name]))
-    .filter(({ id, nomadId, group }) =>
-      [id, nomadId, group].join(" ").toLowerCase().includes(search),
-    )
+    .filter(isFound)
     .map((node) => ({ node, rank: `${ORDERS[chosen.order]?.(node) ?? "~"} ${node.id}` }))
     .sort((a, b) => (a.rank < b.rank ? -1 : 1));
-  const [shown, more] = useFirst(found, 25);
+  const [shown, more] = useFirst("nodes", found, 25);
   const filter = (name: (typeof FILTERS)[number]) => {
     const values = [...new Set([chosen[name], ...nodes.map((node) => node[name])])]
       .filter(Boolean)
@@ -83,9 +113,9 @@ export function NodeList({ nodes }: { readonly nodes: readonly NodeView[] }) {
   return html`
     ${heading("Nodes", `${found.length} of ${nodes.length} nodes that Auto Scaling, Nomad, Consul or Drover know.`)}
     <div class="filters">
-      <input type="search" aria-label="Search nodes" placeholder="Search by instance, Nomad ID or group" onInput=${choose("search")} />
+      <input type="search" aria-label="Search nodes" placeholder="Search by instance, Nomad ID, group or site" value=${chosen.search} onInput=${choose("search")} />
       ${FILTERS.map(filter)}
-      <select aria-label="Order" onChange=${choose("order")}>
+      <select aria-label="Order" value=${chosen.order} onChange=${choose("order")}>
         ${Object.keys(ORDERS).map((name) => html`<option value=${name}>Sort by ${name}</option>`)}
       </select>
     </div>

@@ -1,9 +1,10 @@
 /** The parts that all pages are made of. They are called as functions, since TypeScript does not look into templates. */
 import { html } from "htm/preact";
 import { type ComponentChildren, h } from "preact";
-import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import { useLayoutEffect, useRef } from "preact/hooks";
 import type { NodeState, NodeView } from "../../views/types.ts";
-import type { Action, Cell, Line, Log, Section, Table, Tone } from "../server/view.ts";
+import type { Action, Cell, Line, Section, Table, Tone } from "../server/view.ts";
+import { useKept } from "./places.ts";
 
 /** Opens the form of a runbook. */
 export type Open = (action: Action) => void;
@@ -70,11 +71,8 @@ export function duration(milliseconds: number): string {
 export const utc = (at: number) =>
   `${new Date(at).toISOString().slice(0, 19).replace("T", " ")} UTC`;
 
-/** A text of Drover's with its times shortened. Those of today have no date. */
-export function readable(text: string): string {
-  const today = utc(Date.now()).slice(0, 11);
-  return text.replace(/(\d{4}-\d\d-\d\d)T([\d:]{8})(\.\d+)?Z/g, "$1 $2 UTC").replaceAll(today, "");
-}
+/** A time of today has no date. */
+export const shortTime = (at: number) => utc(at).replace(utc(Date.now()).slice(0, 11), "");
 
 /** A number with its unit, and the id of an instance. */
 const UNBROKEN = /\b\d[\d.,]* (?:%|(?:ms|s|min|h|d|MHz|MB|GB|UTC)\b)|\bm?i-[0-9a-f]{8,17}\b/;
@@ -100,15 +98,17 @@ export function relative(at: number) {
 }
 
 export function cell(value: Cell, open: Open): ComponentChildren {
-  if (typeof value === "string") return value === "-" ? undefined : unbroken(readable(value));
+  if (typeof value === "string") return value === "-" ? undefined : unbroken(value);
   if ("at" in value) return relative(value.at);
   if ("runbook" in value) return button(value.label, () => open(value));
   if ("total" in value) {
     return html`<div class="progress">
-      <progress max=${value.total} value=${value.done} aria-label="Nodes done" /><span>${unbroken(readable(value.text))}</span>
+      <progress max=${value.total} value=${value.done} aria-label="Nodes done" /><span>${unbroken(value.text)}</span>
     </div>`;
   }
   if (value.tone) return badge(value.text, value.tone);
+  if (value.command)
+    return [unbroken(value.text), html`<code class="repair">${value.command}</code>`];
   if (!value.href) return unbroken(value.text);
   return link(value.text, value.href, value.text.length >= LONG ? "id long" : "id");
 }
@@ -145,41 +145,24 @@ function tableOf({ head, rows, hasAdvice }: Table, open: Open) {
   );
 }
 
-/** A long table. Its rows are found by any of their words. */
-function Searchable({ rows, title, open, ...shape }: Table & { title: string; open: Open }) {
-  const [search, setSearch] = useState("");
+/** A long table, with the rows that have all words of the page's search. */
+function Found({ rows, title, search, open, ...shape }: Table & Searched & { open: Open }) {
   const textOf = (value: Cell) =>
-    typeof value === "string" ? value : "text" in value && value.text;
-  const found = rows.filter((cells) => matches(cells.map(textOf).join(" "), search));
-  const [shown, more] = useFirst(found, 50);
-  return html`
-    <div class="filters">
-      <input type="search" aria-label="Search ${title}" placeholder="Search by any column" onInput=${onValue(setSearch)} />
-    </div>
-    ${shown[0] ? tableOf({ ...shape, rows: shown }, open) : note("Nothing matches.")}${more}`;
+    typeof value === "string"
+      ? value
+      : "text" in value && [value.text, "alias" in value ? value.alias : ""];
+  const found = rows.filter((cells) => matches(cells.flatMap(textOf).join(" "), search));
+  const [shown, more] = useFirst(title, found, 50);
+  return [shown[0] ? tableOf({ ...shape, rows: shown }, open) : note("Nothing matches."), more];
 }
 
-/** The last lines of each log, or the last that have all words of the filter. */
-function Logs({ logs }: { readonly logs: readonly Log[] }) {
-  const [search, setSearch] = useState("");
-  const figures = logs.flatMap(({ title, text, shown }) => {
-    const all = text.split("\n");
-    const found = all.filter((line) => matches(line, search));
-    if (found.length === 0) return [];
-    const count = search.trim() && `: ${found.length} of the last ${all.length} lines match`;
-    return html`<figure class="log">
-      <figcaption>${title}${count}</figcaption><pre>${found.slice(-shown).join("\n")}</pre>
-    </figure>`;
-  });
-  return html`
-    <div class="filters">
-      <input type="search" aria-label="Filter the logs" placeholder="Filter by a word" onInput=${onValue(setSearch)} />
-    </div>
-    ${figures[0] ? figures : note("No recent line matches.")}`;
+interface Searched {
+  readonly title: string;
+  readonly search: string;
 }
 
 /** Whether a text has all words of a search, in upper or lower case. */
-function matches(text: string, search: string): boolean {
+export function matches(text: string, search: string): boolean {
   const lower = text.toLowerCase();
   return search
     .toLowerCase()
@@ -189,7 +172,7 @@ function matches(text: string, search: string): boolean {
 
 export function timeline(lines: readonly Line[]) {
   const line = ({ at, step, kind, text }: Line) => html`<li class=${kind}>
-    <time>${readable(utc(at))}</time><span class="text">${unbroken(readable(text))}</span><span class="step">${step}</span>
+    <time>${shortTime(at)}</time><span class="text">${unbroken(text)}</span><span class="step">${step}</span>
   </li>`;
   return html`<ol class="timeline">${lines.map(line)}</ol>`;
 }
@@ -203,11 +186,15 @@ export function card(title: string, aside: ComponentChildren, body: ComponentChi
 
 export const note = (text: string) => html`<p class="note">${unbroken(text)}</p>`;
 
-/** A card as the server describes it. @param more what the caller adds to its header and its body. */
+/** A card as the server describes it. @param more what the caller adds to its header and its body, and the page's search. */
 export function section(
   { title, facts, lines, ...parts }: Section,
   open: Open,
-  more: { readonly aside?: ComponentChildren; readonly body?: ComponentChildren } = {},
+  more: {
+    readonly aside?: ComponentChildren;
+    readonly body?: ComponentChildren;
+    readonly search?: string;
+  } = {},
 ) {
   return card(
     title,
@@ -217,10 +204,9 @@ export function section(
       facts?.[0] &&
         html`<dl>${facts.map(([name, value]) => html`<div><dt>${name}</dt><dd>${cell(value, open)}</dd></div>`)}</dl>`,
       parts.table?.rows[0] &&
-        (parts.isSearchable
-          ? h(Searchable, { ...parts.table, title, open })
-          : tableOf(parts.table, open)),
-      parts.logs?.[0] && h(Logs, { logs: parts.logs }),
+        (more.search === undefined
+          ? tableOf(parts.table, open)
+          : h(Found, { ...parts.table, title, search: more.search, open })),
       lines?.[0] && timeline(lines),
       more.body,
     ],
@@ -234,9 +220,9 @@ export function heading(title: ComponentChildren, about: string, actions?: Compo
   </div>`;
 }
 
-/** The beginning of a long list, and a button for more of it. */
-export function useFirst<Item>(items: readonly Item[], count: number) {
-  const [shown, setShown] = useState(count);
+/** The beginning of a long list, and a button for more of it. @param name tells the lists of a page apart. */
+export function useFirst<Item>(name: string, items: readonly Item[], count: number) {
+  const [shown, setShown] = useKept(name, count);
   const more =
     items.length > shown &&
     button(`Show more (${items.length - shown} left)`, () => setShown(shown + 100), "more");

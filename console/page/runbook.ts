@@ -81,6 +81,14 @@ export function RunbookDialog({ action, view, isLive, dryRunId, setDryRunId, onC
   const problem = error || unread || (!isLive && "The connection to the console is lost.");
   const isBlocked = Boolean(readOnly) || isSending || !isLive;
   const hasPassed = result?.state === "passed";
+  const missing = fields
+    .filter(
+      ({ field, isRequired, byDefault }) => isRequired && !byDefault && !form.fields[field]?.trim(),
+    )
+    .map(({ field }) => labelOf(field));
+  const copying = missing[0]
+    ? html`<span class="muted">Fill in: ${missing.join(", ")}</span>`
+    : button(copied === command ? "Copied" : "Copy", copy);
   const body = html`<form onSubmit=${dryRun}>
     <div class="body">
       <fieldset disabled=${isSending}>${inputs}</fieldset>
@@ -90,7 +98,7 @@ export function RunbookDialog({ action, view, isLive, dryRunId, setDryRunId, onC
       </div>
     </div>
     <div class="foot">
-      <div class="command"><code>${command}</code>${button(copied === command ? "Copied" : "Copy", copy)}</div>
+      <div class="command"><code>${command}</code>${copying}</div>
       <p class="muted">${readOnly ?? `On ${name} in ${region}.`}</p>
       <button class="button ${hasPassed ? "" : "primary"}" disabled=${isBlocked}>Dry run</button>
       <button type="button" class="button ${hasPassed ? "primary" : ""}" disabled=${isBlocked || !hasPassed}
@@ -129,7 +137,6 @@ function input(
   take: (value: string) => void,
 ) {
   const id = `field-${field}`;
-  const label = field.replace(/[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`);
   const common = {
     id,
     required: isRequired,
@@ -143,8 +150,13 @@ function input(
       </select>`
     : html`<input ...${common} value=${value} placeholder=${byDefault} autocomplete="off" />`;
   return html`<div class="field" key=${field}>
-    <label for=${id}>${label}</label>${control}<small id="${id}-help">${withCode(text)}</small>
+    <label for=${id}>${labelOf(field)}</label>${control}
+    <small id="${id}-help">${isRequired && text && html`<strong>${"Required. "}</strong>`}${withCode(text)}</small>
   </div>`;
+}
+
+function labelOf(field: string): string {
+  return field.replace(/[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`);
 }
 
 /** The descriptions of runbooks have names in backticks. */

@@ -1,8 +1,12 @@
-import type { ApiHttp } from "../../core/clients/http/api.ts";
-import { type DeployedVersion, readJobHistory } from "../../core/clients/nomad/job-history.ts";
-import { readJobVersions } from "../../core/clients/nomad/job-versions.ts";
-import { NodeId } from "../../core/contracts/ids.ts";
-import { addSeconds, formatTime } from "../../core/contracts/util/time.ts";
+import {
+  type DeployedVersion,
+  readDeployedVersions,
+} from "../../core/clients/nomad/job-history.ts";
+import { parentOf } from "../../core/cluster/job-names.ts";
+import type { ServiceRow } from "../../core/contracts/stored/services.ts";
+import { gapInActions, nodeIdNamed, readActions } from "../../views/job-actions.ts";
+import { type Batches, readRunsOf } from "../../views/job-batches.ts";
+import { readFailures } from "../../views/job-failures.ts";
 import {
   askJobMetrics,
   chartsOf,
@@ -12,40 +16,42 @@ import {
   RANGES,
   type Range,
 } from "../../views/job-metrics.ts";
+import type { DescribedNode } from "../../views/node-states.ts";
 import {
   checksOf,
+  hasFailed,
   type JobDetails,
   type JobRef,
   nomadLink,
-  readActions,
   readJobDetails,
+  repairOnPage,
+  type ShownAllocation,
   usageOf,
+  versionOf,
 } from "../../views/service-details.ts";
 import { askJobs } from "../../views/services.ts";
-import { type Answer, answered, ask } from "../../views/sources/answer.ts";
-import {
-  askLogs,
-  explainLogError,
-  findLogs,
-  isDenied,
-  tailOf,
-  titleOf,
-} from "../../views/sources/logs.ts";
-import { describe, polled, Source } from "../../views/sources/source.ts";
-import { openStoredLogs, sourceOf } from "../../views/sources/stored-logs.ts";
+import { polled, Source } from "../../views/sources/source.ts";
 import type { Cluster } from "../../views/sources/watch.ts";
-import { card, link, type OpenPage, time } from "./pages.ts";
-import { hrefOf, rowsTable } from "./services.ts";
-import type { Cell, Page, Section, Text, Tone } from "./view.ts";
+import { askLastLines, failureLog } from "./job-logs.ts";
+import { card, type OpenPage, pathOf, time } from "./pages.ts";
+import { batchCard, hrefOf, taskGroupsCard } from "./services.ts";
+import type { Cell, Choice, Page, Section, Text, Tone } from "./view.ts";
 
 const RANGE_NAMES = Object.keys(RANGES) as Range[];
 
-/** A choice of another range opens the page again, which then starts with what was read before. */
+/** A choice of another range or allocation opens the page again, which then starts with what was read before. */
 const lastOpened = new WeakMap<Cluster, { id: string; sources: ReturnType<typeof openSources> }>();
 
-/** One job. @param id `namespace/job` @param chosen the range of the charts, if the address has one. */
-export function jobPage(cluster: Cluster, id: string, chosen: string): OpenPage {
-  const [namespace = "", jobId = ""] = id.split(/\/(.*)/s);
+/** The page's address, with one of its choices changed. */
+type HrefWith = (name: "range" | "allocation", value: string) => string;
+
+/**
+ * One job.
+ * @param id `namespace/job`, or only the job in the namespace `default`.
+ * @param query of its address: the `range` of the charts, and the `allocation` whose logs are shown.
+ */
+export function jobPage(cluster: Cluster, id: string, query: string): OpenPage {
+  const [namespace = "", jobId = ""] = id.includes("/") ? id.split(/\/(.*)/s) : ["default", id];
   if (!namespace || !jobId) {
     const about = "This is no address of a job.";
     return { sources: [], show: () => ({ title: id, about, sections: [] }) };
@@ -54,54 +60,64 @@ export function jobPage(cluster: Cluster, id: string, chosen: string): OpenPage 
   const last = lastOpened.get(cluster);
   const sources = last?.id === id ? last.sources : openSources(cluster, job);
   lastOpened.set(cluster, { id, sources });
-  const { details, history, logs, actions } = sources;
-  const range =
-    RANGE_NAMES.find((name) => name === new URLSearchParams(chosen).get("range")) ?? "hour";
-  const metrics = new Source("Charts", RANGES[range].stepSeconds > 60 ? 120 : 30, () =>
-    askJobMetrics({ ...cluster, table: async () => cluster.table }, job, range),
-  );
+  const { details, versions, failures, runs, actions } = sources;
+  const choices = new URLSearchParams(query);
+  const range = RANGE_NAMES.find((name) => name === choices.get("range")) ?? "hour";
+  const chosen = choices.get("allocation") ?? "";
+  const [metrics, logs] = [sources.metricsFor(range), sources.logsOf(chosen)];
+  const hrefWith: HrefWith = (name, value) =>
+    `${hrefOf(job)}?${new URLSearchParams({ range, allocation: chosen, [name]: value })}`;
   const ranges = RANGE_NAMES.map((name) => ({
     text: name,
-    href: `${hrefOf(job)}?range=${name}`,
+    href: hrefWith("range", name),
     isCurrent: name === range,
   }));
 
-  function show(): Page {
-    const { services } = cluster.sources;
-    const { services: all = [], notes = [] } = services.value ?? {};
-    const rows = all.filter((row) => row.namespace === namespace && row.jobId === jobId);
-    const lines = actions.value
-      ?.map(({ at, node, text }) => ({ at: at.getTime(), step: node, kind: "did" as const, text }))
-      .reverse();
+  function show(nodes: readonly DescribedNode[]): Page {
+    const { isBatch = false, launchesRuns = false } = versions.value?.[0] ?? {};
     const href = nomadLink(cluster.variables.NOMAD_ADDR, job);
-    return {
-      title: jobId,
-      about: `Job in namespace ${namespace}`,
-      links: href ? [{ text: "Open in Nomad", href }] : [],
-      sections: [
-        card(
-          services,
-          { title: "Task groups", note: notes.join(" "), table: rowsTable(rows) },
-          "The list has no such service or system job.",
-        ),
-        { ...card(metrics, chartsCard(metrics.value)), ranges },
-        card(details, allocationsCard(details.value), "Nomad has no allocation of it."),
-        card(history, deploymentsCard(history.value, details.value), "Nomad has no such job."),
-        card(
+    const parent = { namespace, jobId: parentOf(jobId) };
+    const unlisted = "The list has no such service or system job.";
+    const failed = { title: "Failed allocations", logs: failures.value?.map(failureLog) };
+    const sections = [
+      !isBatch && taskGroupsCard(cluster, rowsOf(cluster, job), repairOnPage, unlisted),
+      failed.logs?.[0] && card(failures, failed),
+      launchesRuns && batchCard(runs, "Latest runs", "Nomad has no run of it."),
+      // A run's metrics have its own name.
+      !launchesRuns && { ...card(metrics, chartsCard(metrics.value)), ranges },
+      card(
+        details,
+        allocationsCard(details.value, nodes, hrefWith),
+        "Nomad has no allocation of it.",
+      ),
+      {
+        ...card(
           logs,
           { title: "Last log lines", ...logs.value },
-          logs.value?.note ?? "Its tasks have written nothing.",
+          logs.value?.note ?? `${chosen ? "That allocation's" : "Its"} tasks have written nothing.`,
         ),
-        card(details, eventsCard(details.value), "No task has begun."),
-        card(
-          actions,
-          { title: "Drover's recent actions", lines },
-          "No recent drain has touched it.",
-        ),
+        allocations: allocationChoices(details.value, chosen, hrefWith),
+      },
+      card(versions, deploymentsCard(versions.value, details.value), "Nomad has no such job."),
+      card(details, eventsCard(details.value), "No task has begun."),
+      actionsCard(actions),
+    ];
+    return {
+      title: jobId,
+      about: `${isBatch ? "Batch job" : "Job"} in namespace ${namespace}`,
+      links: [
+        ...(isBatch && parent.jobId !== jobId ? [{ text: "All runs", href: hrefOf(parent) }] : []),
+        ...(href ? [{ text: "Open in Nomad", href }] : []),
       ],
+      sections: sections.flatMap((section) => section || []),
     };
   }
-  return { sources: [details, history, metrics, logs, actions], show };
+  return { sources: [details, versions, failures, runs, metrics, logs, actions], show };
+}
+
+function rowsOf({ sources }: Cluster, { namespace, jobId }: JobRef): ServiceRow[] {
+  const all = sources.services.value?.services ?? [];
+  return all.filter((row) => row.namespace === namespace && row.jobId === jobId);
 }
 
 function openSources(cluster: Cluster, job: JobRef) {
@@ -109,15 +125,54 @@ function openSources(cluster: Cluster, job: JobRef) {
   const details = new Source("Allocations", 5, () =>
     askJobs(variables, (http) => readJobDetails(http, job)),
   );
-  const history = new Source("Deployments", 10, () =>
-    askJobs(variables, (http) => readJobHistory(http, job)),
+  const versions = new Source("Deployments", 10, () =>
+    askJobs(variables, (http) => readDeployedVersions(http, job)),
   );
-  const logs = new Source("Logs", config.platform?.logs ? 15 : 5, () => askLastLines(cluster, job));
+  const failures = polled("Failed allocations", 5, async () => {
+    const { services } = cluster.sources;
+    await Promise.all([details.refresh(), services.value ? undefined : services.refresh()]);
+    const found = details.fresh;
+    return found ? readFailures(variables, job.namespace, found, rowsOf(cluster, job)) : [];
+  });
+  const runs = new Source<Batches>("Latest runs", 5, async () => {
+    await versions.refresh();
+    if (!versions.value?.[0]?.launchesRuns) return { kind: "said", value: { rows: [], notes: [] } };
+    return askJobs(variables, (http) => readRunsOf(http, job));
+  });
   const actions = polled("Drover's actions", 15, async () => {
     await details.refresh();
-    return readActions(table, job, details.value?.all ?? []);
+    const all = details.fresh?.all;
+    return { found: await readActions(table, job, all ?? []), gap: gapInActions(all) };
   });
-  return { details, history, logs, actions };
+  const metricsFor = keepLast(
+    (range: Range) =>
+      new Source("Charts", RANGES[range].stepSeconds > 60 ? 120 : 30, () =>
+        askJobMetrics({ ...cluster, table: async () => table }, job, range),
+      ),
+  );
+  const logsOf = keepLast(
+    (chosen: string) =>
+      new Source("Logs", config.platform?.logs ? 15 : 5, () => askLastLines(cluster, job, chosen)),
+  );
+  return { details, versions, failures, runs, actions, metricsFor, logsOf };
+}
+
+/** Returns the same value again while the key stays the same. */
+function keepLast<Key, Value>(make: (key: Key) => Value): (key: Key) => Value {
+  let last: { key: Key; value: Value } | undefined;
+  return (key) => {
+    if (!last || last.key !== key) last = { key, value: make(key) };
+    return last.value;
+  };
+}
+
+function actionsCard(actions: ReturnType<typeof openSources>["actions"]): Section {
+  const { found, gap } = actions.value ?? {};
+  const lines = found
+    ?.map(({ at, node, text }) => ({ at: at.getTime(), step: node, kind: "did" as const, text }))
+    .reverse();
+  const section = { title: "Drover's recent actions", note: gap, lines };
+  return card(actions, section, gap ?? "No recent drain has touched it.");
 }
 
 function chartsCard(metrics: JobMetrics | undefined): Section {
@@ -140,21 +195,61 @@ const STATUS_TONES: Readonly<Record<string, Tone>> = {
   failed: "bad",
 };
 
-function allocationsCard(details: JobDetails | undefined): Section {
+function allocationsCard(
+  details: JobDetails | undefined,
+  nodes: readonly DescribedNode[],
+  hrefWith: HrefWith,
+): Section {
   const { allocations = [], all = [] } = details ?? {};
   const rows = allocations.map((each): Cell[] => [
-    each.id.slice(0, 8),
-    { text: each.status, tone: STATUS_TONES[each.status] ?? "warn" },
+    { text: each.id.slice(0, 8), href: hrefWith("allocation", each.id) },
+    { text: each.status, tone: toneOf(each) },
     { text: each.group },
-    nodeLink(each.nodeName),
-    String(each.version),
+    nodeLink(each, nodes),
+    versionOf(each),
     checksOf(each),
     usageOf(each, "cpu"),
     usageOf(each, "memory"),
   ]);
   const head = ["ID", "Status", "Group", "Node", "Version", "Checks", "CPU, MHz", "Memory, MB"];
-  const note = all.length > rows.length ? `${rows.length} of ${all.length}. Nomad shows all.` : "";
+  const failed = all.filter(hasFailed).length;
+  const cut = `${rows.length} of ${all.length}${failed > 0 ? `, of which ${failed} failed` : ""}`;
+  const note = all.length > rows.length ? `${cut}. The list of the logs has all.` : "";
   return { title: "Allocations", note, table: { head, rows } };
+}
+
+function toneOf(allocation: ShownAllocation): Tone {
+  const tone = STATUS_TONES[allocation.status] ?? "warn";
+  if (hasFailed(allocation)) return tone === "bad" ? tone : "warn";
+  return tone === "ok" && !allocation.checks ? "idle" : tone;
+}
+
+/** A node's page goes by its instance, which a host name does not show. */
+function nodeLink({ nodeId, nodeName }: ShownAllocation, nodes: readonly DescribedNode[]): Text {
+  const id =
+    nodeIdNamed(nodeName) ??
+    nodes.find(({ nomad, record }) =>
+      [record?.nomadNodeId, ...nomad.map((each) => each.id)].includes(nodeId),
+    )?.node;
+  return id ? { text: nodeName, href: pathOf("nodes", id) } : { text: nodeName };
+}
+
+function allocationChoices(
+  details: JobDetails | undefined,
+  chosen: string,
+  hrefWith: HrefWith,
+): Choice[] {
+  const names = new Map([["", "All allocations"]]);
+  for (const each of details?.all ?? []) {
+    const state = hasFailed(each) && each.isRunning ? "failing" : each.status;
+    names.set(each.id, `${each.id.slice(0, 8)}: ${state}, on ${each.nodeName}`);
+  }
+  if (!names.has(chosen)) names.set(chosen, chosen.slice(0, 8));
+  return [...names].map(([id, text]) => ({
+    text,
+    href: hrefWith("allocation", id),
+    isCurrent: id === chosen,
+  }));
 }
 
 const DEPLOYMENT_TONES: Readonly<Record<string, Tone>> = {
@@ -175,18 +270,20 @@ function deploymentsCard(
     return [
       String(version),
       { text: status, tone: DEPLOYMENT_TONES[status] ?? "idle" },
-      time(each.submittedAt),
+      each.createdAt ? time(each.createdAt) : "not known",
       { text: each.images.join(" ") },
       String(running?.length ?? "-"),
-      { text: status === "successful" ? "" : description },
+      { text: status === "successful" ? "" : `${description}${progressOf(deployment)}` },
     ];
   });
   const head = ["Version", "Result", "Submitted", "Image", "Running", "Why"];
   return { title: "Deployments", table: { head, rows, hasAdvice: true } };
 }
 
-function nodeLink(name: string): Text {
-  return NodeId.safeParse(name).success ? link("nodes", name) : { text: name };
+function progressOf(deployment: DeployedVersion["deployment"]): string {
+  if (!deployment?.counts) return "";
+  const { desired, placed, healthy, unhealthy } = deployment.counts;
+  return `: ${placed} of ${desired} placed, ${healthy} healthy, ${unhealthy} unhealthy`;
 }
 
 function eventsCard(details: JobDetails | undefined): Section {
@@ -201,59 +298,4 @@ function eventsCard(details: JobDetails | undefined): Section {
     .reverse();
   const head = ["Time", "Allocation", "Task", "Event", "Message"];
   return { title: "Recent task events", table: { head, rows } };
-}
-
-/** More is read than is shown, so that the page's filter has lines to search. */
-const STORED = { lines: 500, shown: 40, hours: 24, maxLineLength: 8_192 };
-const FROM_NOMAD = { count: 8, bytes: 32_768, shown: 12 };
-
-type LastLines = Pick<Section, "logs" | "note">;
-
-/** The stored lines, and then Nomad's. It also has those of other drivers, and of nodes that store none. */
-async function askLastLines(cluster: Cluster, job: JobRef): Promise<Answer<LastLines>> {
-  const stored = cluster.config.platform?.logs && (await ask(() => readStoredLines(cluster, job)));
-  const { logs = [] } = (stored && answered(stored)) || {};
-  const live = await askLogs(cluster.variables, (http) => readFromNomad(http, job));
-  if (live.kind !== "said")
-    return stored && (live.kind === "not-asked" || logs.length > 0) ? stored : live;
-  const note =
-    stored?.kind === "failed"
-      ? `The stored logs can't be read: ${describe(stored.error)}.`
-      : undefined;
-  return { kind: "said", value: { logs: [...logs, ...live.value], note } };
-}
-
-async function readStoredLines({ config, variables }: Cluster, job: JobRef): Promise<LastLines> {
-  const [latest] = answered(await askJobs(variables, (http) => readJobVersions(http, job))) ?? [];
-  const stored = openStoredLogs(config, {
-    namespace: job.namespace,
-    job: latest?.name ?? job.jobId,
-  });
-  const lines = await stored.tail(addSeconds(new Date(), -STORED.hours * 3_600), STORED.lines);
-  if (lines.length === 0) return { note: `No line was stored in the last ${STORED.hours} hours.` };
-  const text = lines
-    .map(
-      (line) =>
-        `${formatTime(line.time)}  ${sourceOf(line)}  ${line.message.slice(0, STORED.maxLineLength)}`,
-    )
-    .join("\n");
-  return { logs: [{ title: "Stored in AWS, from all allocations", text, shown: STORED.shown }] };
-}
-
-async function readFromNomad(http: ApiHttp, job: JobRef): Promise<NonNullable<Section["logs"]>> {
-  const tails = (await findLogs(http, job)).slice(0, FROM_NOMAD.count).map(async (log) => {
-    const [title, shown] = [titleOf(log), FROM_NOMAD.shown];
-    try {
-      const lines = await tailOf(http, log, FROM_NOMAD.bytes);
-      return { title, text: lines.join("\n"), shown };
-    } catch (error) {
-      if (!(error instanceof Error) || isDenied(error)) throw error;
-      return {
-        title: `${title} can't be read`,
-        text: explainLogError(error) ?? describe(error),
-        shown,
-      };
-    }
-  });
-  return (await Promise.all(tails)).filter(({ text }) => text);
 }

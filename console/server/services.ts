@@ -1,29 +1,69 @@
-import { jobName } from "../../core/cluster/job-names.ts";
-import { hasFault, type ServiceRow } from "../../core/contracts/stored/services.ts";
-import type { JobRef } from "../../views/service-details.ts";
-import { restartsOf, summaryOf, survivalOf, URGENT } from "../../views/services.ts";
+import { hasFault, type Repair, type ServiceRow } from "../../core/contracts/stored/services.ts";
+import { type Batches, type BatchRow, KINDS, readBatches } from "../../views/job-batches.ts";
+import { type JobRef, uniqueName } from "../../views/service-details.ts";
+import { askJobs, restartsOf, summaryOf, survivalOf, URGENT } from "../../views/services.ts";
 import { siteSurvivalOf } from "../../views/sites.ts";
+import { Source } from "../../views/sources/source.ts";
 import type { Cluster } from "../../views/sources/watch.ts";
-import { card, type OpenPage, pathOf } from "./pages.ts";
-import type { Cell, Page, Table, Tone } from "./view.ts";
+import { card, type OpenPage, pathOf, time } from "./pages.ts";
+import type { Cell, Page, Section, Table, Text, Tone } from "./view.ts";
 
 /** The address of a job's page. */
 export const hrefOf = ({ namespace, jobId }: JobRef): string =>
   pathOf("services", `${namespace}/${jobId}`);
 
-/** All task groups, those with problems first. */
-export function servicesPage({ sources: { services } }: Cluster): OpenPage {
+/** Kept for a reader who comes back from a job's page. */
+const batchSources = new WeakMap<Cluster, Source<Batches>>();
+
+/** All task groups, those with problems first, and the batch jobs. */
+export function servicesPage(cluster: Cluster): OpenPage {
+  const { sources, variables } = cluster;
+  const batches =
+    batchSources.get(cluster) ??
+    new Source("Batch jobs", 15, () => askJobs(variables, readBatches));
+  batchSources.set(cluster, batches);
   function show(): Page {
-    const { services: rows = [], notes = [] } = services.value ?? {};
-    const title = "Task groups";
-    const section = { title, note: notes.join(" "), table: rowsTable(rows), isSearchable: true };
+    const list = sources.services.value;
+    const rows = list?.services ?? [];
+    const ifNothing = list?.hidden
+      ? "No batch job is visible to the token."
+      : "Nomad has no batch job.";
+    const age = isCurrent(cluster) ? "" : "Out of date. When last seen, ";
     return {
       title: "Services",
-      about: services.value ? `${summaryOf(rows)}.` : "",
-      sections: [card(services, section, ["No service runs.", ...notes].join(" "))],
+      about: list ? `${age}${summaryOf(rows)}.` : "",
+      isSearchable: true,
+      sections: [
+        taskGroupsCard(cluster, rows, ({ repair }) => repair, "No service runs."),
+        batchCard(batches, "Batch jobs", ifNothing),
+      ],
     };
   }
-  return { sources: [], show };
+  return { sources: [batches], show };
+}
+
+function isCurrent({ sources }: Cluster): boolean {
+  return sources.services.fresh?.isCurrent ?? false;
+}
+
+/** @param ifNothing is said only if the list has no gaps. */
+export function taskGroupsCard(
+  cluster: Cluster,
+  rows: readonly ServiceRow[],
+  repairOf: (row: ServiceRow) => Repair | undefined,
+  ifNothing: string,
+): Section {
+  const { services } = cluster.sources;
+  const { notes = [], hidden, omitted, at } = services.value ?? {};
+  const table = rowsTable(rows, isCurrent(cluster), repairOf);
+  const isWhole = isCurrent(cluster) && !hidden && !omitted;
+  const shown = card(
+    services,
+    { title: "Task groups", note: notes.join(" "), table },
+    [...(isWhole ? [ifNothing] : []), ...notes].join(" "),
+  );
+  if (!at || isCurrent(cluster)) return shown;
+  return { ...shown, badge: { text: "stale", tone: "warn" }, facts: [["As of", time(at)]] };
 }
 
 const DRAIN_TONES: Readonly<Record<string, Tone>> = {
@@ -33,7 +73,11 @@ const DRAIN_TONES: Readonly<Record<string, Tone>> = {
   blocked: "warn",
 };
 
-export function rowsTable(rows: readonly ServiceRow[]): Table {
+function rowsTable(
+  rows: readonly ServiceRow[],
+  isCurrent: boolean,
+  repairOf: (row: ServiceRow) => Repair | undefined,
+): Table {
   const hasSites = rows.some(({ siteLoss }) => siteLoss);
   return {
     head: [
@@ -48,29 +92,59 @@ export function rowsTable(rows: readonly ServiceRow[]): Table {
       "Drain",
       "Problems",
     ],
-    rows: rows.map((row) => [
-      { text: jobName(row), href: hrefOf(row) },
-      { text: row.group },
-      { text: row.nodePool },
-      { text: `${row.healthy} / ${row.desired}`, tone: toneOf(row) },
-      restartsOf(row),
-      ...survivalOf(row),
-      ...(hasSites ? [siteSurvivalOf(row)] : []),
-      drainCell(row),
-      { text: row.problems.map(({ text }) => text).join("; ") },
-    ]),
+    rows: rows.map((row) => {
+      // Green promises that the service works now, and that a drain would not harm it.
+      const isKnownWell = isCurrent && row.checks === "read" && !hasFault(row);
+      const badge = (text: string, tone: Tone): Text => ({
+        text,
+        tone: tone === "ok" && !isKnownWell ? "idle" : tone,
+      });
+      return [
+        jobLink(row),
+        { text: row.group },
+        { text: row.nodePool },
+        badge(`${row.healthy} / ${row.desired}`, toneOf(row)),
+        restartsOf(row),
+        ...survivalOf(row),
+        ...(hasSites ? [siteSurvivalOf(row)] : []),
+        row.drain ? badge(row.drain, DRAIN_TONES[row.drain] ?? "idle") : "-",
+        problemsCell(row, repairOf(row)),
+      ];
+    }),
     hasAdvice: true,
   };
 }
 
-/** Green would promise that a drain harms nothing, which needs a service that works. */
-function drainCell(row: ServiceRow): Cell {
-  if (!row.drain) return "-";
-  const tone = DRAIN_TONES[row.drain] ?? "idle";
-  return { text: row.drain, tone: tone === "ok" && hasFault(row) ? "idle" : tone };
+function jobLink(job: JobRef): Text {
+  return { text: uniqueName(job), href: hrefOf(job), alias: `${job.namespace}/${job.jobId}` };
+}
+
+function problemsCell({ problems }: ServiceRow, repair: Repair | undefined): Cell {
+  const text = problems.map((each) => each.text).join("; ");
+  return repair ? { text: `${text}. ${repair.advice}`, command: repair.command } : { text };
 }
 
 function toneOf(row: ServiceRow): Tone {
   if (row.problems.some(({ code }) => URGENT[code])) return "bad";
   return hasFault(row) ? "warn" : row.desired > 0 ? "ok" : "idle";
+}
+
+const RESULT_TONES: Readonly<Record<string, Tone>> = {
+  complete: "ok",
+  running: "busy",
+  pending: "busy",
+  failed: "bad",
+};
+
+/** Batch jobs or runs, each with a link to its page. */
+export function batchCard(source: Source<Batches>, title: string, ifNothing: string): Section {
+  const { rows = [], notes = [] } = source.value ?? {};
+  const cellsOf = (row: BatchRow): Cell[] => [
+    jobLink(row),
+    { text: row.result, tone: RESULT_TONES[row.result] ?? (row.hasFailed ? "warn" : "idle") },
+    KINDS[row.kind],
+    time(row.submittedAt),
+  ];
+  const table = { head: ["Job", "Result", "Kind", "Submitted"], rows: rows.map(cellsOf) };
+  return card(source, { title, note: notes.join(" "), table }, notes.join(" ") || ifNothing);
 }

@@ -92,6 +92,10 @@ export interface Text {
   readonly href?: string;
   /** Makes it a badge. */
   readonly tone?: Tone;
+  /** A command that stands below the text. */
+  readonly command?: string;
+  /** Another name by which a search finds it. */
+  readonly alias?: string;
 }
 
 /** A progress bar with its text. */
@@ -144,9 +148,18 @@ export interface Line {
 /** The end of a log. */
 export interface Log {
   readonly title: string;
+  /** A sentence above it. */
+  readonly about?: string;
   readonly text: string;
-  /** How many of its last lines are shown. A filter searches all. */
+  /** How many of its last lines are shown at first. A filter searches all. */
   readonly shown: number;
+}
+
+/** One of several addresses of the same page. */
+export interface Choice {
+  readonly text: string;
+  readonly href: string;
+  readonly isCurrent: boolean;
 }
 
 /** A card of a page. */
@@ -156,18 +169,14 @@ export interface Section {
   readonly note?: string;
   readonly facts?: readonly (readonly [name: string, value: Cell])[];
   readonly table?: Table;
-  /** The table gets a search field, and shows its rows bit by bit. */
-  readonly isSearchable?: boolean;
   /** What tasks have written. */
   readonly logs?: readonly Log[];
+  /** Whose logs are shown: first all allocations, then each. */
+  readonly allocations?: readonly Choice[];
   readonly lines?: readonly Line[];
   readonly charts?: Charts;
   /** Links that choose how far back the charts go. */
-  readonly ranges?: readonly {
-    readonly text: string;
-    readonly href: string;
-    readonly isCurrent: boolean;
-  }[];
+  readonly ranges?: readonly Choice[];
 }
 
 export interface Page {
@@ -177,7 +186,9 @@ export interface Page {
   readonly node?: NodeView;
   readonly actions?: readonly Action[];
   /** To other programs. */
-  readonly links?: readonly Required<Omit<Text, "tone">>[];
+  readonly links?: readonly Required<Pick<Text, "text" | "href">>[];
+  /** The page has a search field for the tables of its sections, which show their rows bit by bit. */
+  readonly isSearchable?: boolean;
   /** Cards side by side, above the others. */
   readonly columns?: readonly Section[];
   readonly sections: readonly Section[];

@@ -53,19 +53,23 @@ export function createRangeQuery(transport: Transport, sign = unsigned): RangeQu
     const request = { method: "POST", path: PATH, headers: await sign(PATH, body), body } as const;
     const response = await transport.send(request).catch((cause: Error) => {
       const text =
-        cause instanceof TransportError ? `no answer from ${cause.message}` : cause.message;
+        cause instanceof TransportError
+          ? `no answer from Prometheus at ${cause.message}`
+          : cause.message;
       throw new PortError("prometheus", "unavailable", text, { cause });
     });
     const json = tryParseJson(response.body);
     const { data } = Matrix.safeParse(json);
     if (response.status !== 200 || !data) {
       const { error, message = error ?? response.body } = Object(json);
-      const text = `${transport.address} answered ${response.status} (${oneLine(`${message}`, 300)})`;
+      const why = /^\s*</.test(message) ? "a web page" : oneLine(`${message}`, 300);
+      const text = `Prometheus at ${transport.address} answered ${response.status} (${why})`;
       throw new PortError("prometheus", response.status === 403 ? "denied" : "invalid", text);
     }
     return data.data.result.map(({ metric, values }) => {
+      // A query frontend, such as Thanos's, moves the range back to a multiple of the step.
       const byStep = new Map(
-        values.map(([time, text]) => [Math.round((time - start) / stepSeconds), Number(text)]),
+        values.map(([time, text]) => [Math.ceil((time - start) / stepSeconds), Number(text)]),
       );
       const valueAt = (step: number, value = byStep.get(step) ?? Number.NaN): number | null =>
         Number.isFinite(value) ? value : null;

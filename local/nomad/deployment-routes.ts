@@ -1,6 +1,6 @@
 import { permissionDenied, Refusal } from "../face.ts";
 import type { Call, Reply } from "./call.ts";
-import { jobKey, type ModelJob } from "./job.ts";
+import { groupsOf, jobKey, type ModelJob } from "./job.ts";
 
 const DESCRIPTIONS: Readonly<Record<string, string>> = {
   running: "Deployment is running",
@@ -15,7 +15,24 @@ export function readJobDeployments({ model, params: [id = ""], query, token }: C
   const value = (job ? model.deployedVersionsOf(job) : []).map((each) => {
     const Status = model.deploymentOf(each) ?? "";
     const StatusDescription = model.deploymentFailureOf(each) ?? DESCRIPTIONS[Status];
-    return { CreateIndex: each.modifyIndex, JobVersion: each.version, Status, StatusDescription };
+    const groups = groupsOf(each).map((group) => {
+      const own = model.state.ofGroup(group).filter((it) => it.job === group && it.inDeployment);
+      const counts = {
+        DesiredTotal: group.count,
+        PlacedAllocs: own.length,
+        HealthyAllocs: own.filter(({ health }) => health === true).length,
+        UnhealthyAllocs: own.filter(({ health }) => health === false).length,
+      };
+      return [group.group, counts];
+    });
+    return {
+      CreateIndex: each.modifyIndex,
+      CreateTime: Number(model.deployedAtOf(each) ?? 0) * 1e6,
+      JobVersion: each.version,
+      Status,
+      StatusDescription,
+      TaskGroups: Object.fromEntries(groups),
+    };
   });
   return { value };
 }

@@ -14,6 +14,7 @@ interface Deployment {
    * The replacements of that version's allocations then get the new one.
    */
   readonly isStableCollected: boolean;
+  readonly createdAt: Date;
   healthy: number;
   cancelDeadline?: Cancel;
 }
@@ -24,7 +25,7 @@ interface Deployment {
  */
 const COLLECTION_SECONDS = 300;
 
-/** The deployments of each service (`nomad/deploymentwatcher`). It knows no `auto_revert`. */
+/** The deployments of each service (`nomad/deploymentwatcher`). */
 export class Deployments {
   readonly #state: State;
   readonly #evaluate: (key: string) => void;
@@ -35,6 +36,8 @@ export class Deployments {
   /** The healthy allocations and the failed versions of system jobs that have had their evaluation. */
   readonly #concluded = new WeakSet<ModelAllocation | ModelJob>();
   readonly #stable = new WeakSet<ModelJob>();
+  /** Called when the deployment of a version has failed. */
+  onFailure: (job: ModelJob) => void = () => {};
 
   constructor(state: State, evaluate: (key: string) => void) {
     this.#state = state;
@@ -73,7 +76,7 @@ export class Deployments {
     return this.#stable.has(groupsOf(job)[0]);
   }
 
-  /** A version made by scaling a stable one is stable, even if its deployment fails. */
+  /** A version made by scaling a stable one, or by an automatic revert, is stable, even if its deployment fails. */
   inheritStability(from: ModelJob, scaled: ModelJob): void {
     if (this.isStable(from)) this.#stable.add(groupsOf(scaled)[0]);
   }
@@ -85,6 +88,7 @@ export class Deployments {
     }
     this.#evaluate(jobKey(job));
     this.#collectSoon(job);
+    this.onFailure(job);
   }
 
   /** Forgets the deployments that have ended, unless one of their own allocations still runs. */
@@ -213,6 +217,7 @@ export class Deployments {
       status: "running",
       stable,
       isStableCollected,
+      createdAt: this.#state.now(),
       healthy: 0,
     };
     const earlier = job.version === 0 ? [] : (this.#kept.get(groupKey(job)) ?? []);

@@ -80,7 +80,7 @@ export function openApi(
 /** A request to a server's HTTP API. */
 export interface ApiCall
   extends NamedCall,
-    Pick<HttpRequest, "maxResponseBytes" | "bodyFile" | "responseFile" | "onText"> {
+    Pick<HttpRequest, "maxResponseBytes" | "bodyFile" | "responseFile" | "onText" | "signal"> {
   readonly method: HttpRequest["method"];
   readonly query?: Readonly<Record<string, string>>;
   readonly headers?: Readonly<Record<string, string>>;
@@ -223,6 +223,7 @@ export class ApiHttp {
       ...(call.bodyFile && { bodyFile: call.bodyFile }),
       ...(call.responseFile && { responseFile: call.responseFile }),
       ...(call.onText && { onText: call.onText }),
+      ...(call.signal && { signal: call.signal }),
       headers: {
         ...(token && { [this.#api.tokenHeader]: token }),
         ...this.#common.headers,

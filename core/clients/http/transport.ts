@@ -20,6 +20,8 @@ export interface HttpRequest {
   readonly responseFile?: string;
   /** If the status is 200, the response body is streamed to this callback instead of being returned. */
   readonly onText?: (text: string) => void;
+  /** Ends the exchange with a `TransportError`. */
+  readonly signal?: AbortSignal;
   /** The limit on the uncompressed response size, which protects the function's memory. @default 32 MB */
   readonly maxResponseBytes?: number;
 }
@@ -108,7 +110,11 @@ export function createNodeTransport(options: NodeTransportOptions): Transport {
           headers: headersOf(request),
           body: file ?? request.body,
         }),
-        { abortSignal: abort.signal },
+        {
+          abortSignal: request.signal
+            ? AbortSignal.any([abort.signal, request.signal])
+            : abort.signal,
+        },
       );
       if (request.responseFile && response.statusCode === 200) {
         await writeFile(request.responseFile, response.body as Readable);

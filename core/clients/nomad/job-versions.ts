@@ -9,12 +9,16 @@ import { timeOf } from "./task-states.ts";
 /** A version of a job that Nomad still has. */
 export interface JobVersion {
   readonly version: number;
-  readonly submittedAt: Date;
+  /** Undefined for an automatic revert, which has the time of the version that it copies. */
+  readonly submittedAt: Date | undefined;
   /** Metrics and logs carry the job's name, not its id. By default the two are equal. */
   readonly name: string;
   readonly isStopped: boolean;
-  /** Whether a deployment of this version has succeeded. */
-  readonly isStable: boolean;
+  /** Whether it is known that a deployment of this version has succeeded. */
+  readonly hasSucceeded: boolean;
+  readonly isBatch: boolean;
+  /** Whether it is periodic or parameterized. */
+  readonly launchesRuns: boolean;
   /** The images of the container tasks, without duplicates. */
   readonly images: readonly string[];
   /** The total replica count of all task groups, if this version changed only their counts. */
@@ -41,6 +45,11 @@ const Config = z.looseObject({ image: z.string().optional().catch(undefined) });
 
 const Job = z.object({
   Name: z.string(),
+  Type: z.string().default("service"),
+  Periodic: z.unknown().optional(),
+  ParameterizedJob: z.unknown().optional(),
+  ParentID: z.string().default(""),
+  Meta: z.unknown().optional(),
   Version: z.number(),
   SubmitTime: z.number(),
   Stop: z.boolean(),
@@ -60,16 +69,25 @@ type Job = z.infer<typeof Job>;
 export async function readJobVersions(http: ApiHttp, job: JobRef): Promise<JobVersion[]> {
   const call = { path: `${jobPath(job.jobId)}/versions`, query: { namespace: job.namespace } };
   const found = await http.read({ method: "GET", ...call }, z.object({ Versions: listOf(Job) }));
-  return (found?.value.Versions ?? []).map((each, index, all) => ({
-    version: each.Version,
-    submittedAt: timeOf(each.SubmitTime),
-    name: each.Name,
-    isStopped: each.Stop,
-    isStable: each.Stable,
-    images: imagesOf(each),
-    scaledTo: isScaled(each, all[index + 1]) ? replicasOf(each) : undefined,
-    services: servicesOf(each, job),
-  }));
+  return (found?.value.Versions ?? []).map((each, index, all) => {
+    const older = all.slice(index + 1);
+    const isTimeCopied = older.some(({ SubmitTime }) => SubmitTime === each.SubmitTime);
+    // Scaling and an automatic revert copy `Stable`, whatever becomes of their own deployment.
+    const mayBeCopied = older.some((other) => other.Stable && hasSameSpecification(each, other));
+    return {
+      version: each.Version,
+      submittedAt: isTimeCopied ? undefined : timeOf(each.SubmitTime),
+      name: each.Name,
+      isStopped: each.Stop,
+      hasSucceeded: each.Stable && !mayBeCopied,
+      isBatch: each.Type.endsWith("batch"),
+      // A dispatched run keeps its parent's block.
+      launchesRuns: Boolean(each.Periodic ?? (each.ParentID ? null : each.ParameterizedJob)),
+      images: imagesOf(each),
+      scaledTo: isScaled(each, older[0]) ? replicasOf(each) : undefined,
+      services: servicesOf(each, job),
+    };
+  });
 }
 
 function imagesOf({ TaskGroups }: Job): string[] {
@@ -82,12 +100,20 @@ function replicasOf({ TaskGroups }: Job): number {
 }
 
 function isScaled(job: Job, before: Job | undefined): boolean {
-  const specOf = ({ TaskGroups }: Job) => TaskGroups.map(({ Count: _count, ...spec }) => spec);
   return (
     before !== undefined &&
     replicasOf(job) !== replicasOf(before) &&
-    isDeepStrictEqual(specOf(job), specOf(before))
+    hasSameSpecification(job, before)
   );
+}
+
+/** Apart from the counts. */
+function hasSameSpecification(one: Job, other: Job): boolean {
+  const specOf = ({ Meta, TaskGroups }: Job) => [
+    Meta,
+    ...TaskGroups.map(({ Count: _count, ...spec }) => spec),
+  ];
+  return isDeepStrictEqual(specOf(one), specOf(other));
 }
 
 /** Nomad clients interpolate the variables in service names and tags. This resolves the variables that all replicas share. */

@@ -2,7 +2,7 @@ import { afterEach, describe, expect, test } from "vitest";
 import { openApi } from "../../../core/clients/http/api.ts";
 import { readHostUsage } from "../../../core/clients/nomad/host-usage.ts";
 import { NOMAD } from "../../../core/clients/nomad/index.ts";
-import { readJobHistory } from "../../../core/clients/nomad/job-history.ts";
+import { readDeployedVersions } from "../../../core/clients/nomad/job-history.ts";
 import type { Cluster } from "./clusters.ts";
 import { jobsIn } from "./jobs.ts";
 
@@ -39,12 +39,14 @@ export function detailsContract(cluster: () => Cluster): void {
       await job.deployed(0);
       await job.register({ memoryMb: 900_000, image: "2" });
       await job.deployed(1, "running");
-      expect(await readAs("everywhere", (http) => readJobHistory(http, job.ref))).toMatchObject([
+      expect(
+        await readAs("everywhere", (http) => readDeployedVersions(http, job.ref)),
+      ).toMatchObject([
         { version: 1, deployment: { status: "running", description: "Deployment is running" } },
         { version: 0, deployment: { status: "successful" } },
       ]);
       await expect(
-        readAs("nowhere", (http) => readJobHistory(http, job.ref)),
+        readAs("nowhere", (http) => readDeployedVersions(http, job.ref)),
       ).rejects.toMatchObject({
         kind: "denied",
       });

@@ -2,11 +2,11 @@ import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
 import { openApi } from "../../../core/clients/http/api.ts";
 import { createNodeTransport, type Transport } from "../../../core/clients/http/transport.ts";
 import { createNomad, NOMAD } from "../../../core/clients/nomad/index.ts";
+import { tailOf } from "../../../core/clients/nomad/logs.ts";
 import { NodeStub, nodePages } from "../../../core/clients/nomad/nodes.ts";
 import type { Allocation } from "../../../core/cluster/ports/cluster.ts";
 import { InstanceId, NomadNodeId } from "../../../core/contracts/ids.ts";
 import { createSweepNomadClient } from "../../../lambdas/sweep/clients/cluster.ts";
-import { tailOf } from "../../../views/sources/logs.ts";
 import { allocationsOf, type Cluster, operator } from "./clusters.ts";
 import { clientOf, jobBody, jobsIn, runOn, stopJob, tidyUp } from "./jobs.ts";
 
