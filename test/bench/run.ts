@@ -44,6 +44,7 @@ const CASES: Record<string, () => Promise<Record<string, unknown>[]>> = {
   twin: async () => (await import("./twin/index.ts")).twin(flags),
   servers: async () => (await import("./servers.ts")).deadServer(),
   services: async () => (await import("./services.ts")).services(),
+  "services-pages": async () => (await import("./services-pages.ts")).servicesPages(),
   commands: async () => (await import("./commands.ts")).commands(flags),
 };
 

@@ -101,15 +101,32 @@ describe("drover services JOB", () => {
     expect(notes.join()).toMatch(/no metrics of the job.*traefik.enable=true/);
   });
 
+  it("keeps the times of its steps from one read to the next, and so those of restarts", async () => {
+    const { times } = await metricsOf(["web"]);
+    expect(new Date(times.at(-1)) % 30_000).toBe(0);
+  });
+
+  it("has the latest value if a query frontend moves the range back by nearly a step", async () => {
+    const server = await startScriptedServer(({ body }, response) => {
+      const values = [[Number(new URLSearchParams(body).get("end")) - 599, "7"]];
+      reply(response, 200, { data: { result: [{ metric: { node: "ip-10-0-1-5" }, values }] } });
+    });
+    onTestFinished(server.close);
+    const more = { PROMETHEUS_ADDR: server.address };
+    const { series, notes } = await metricsOf(["web", "--range", "day"], more);
+    expect(series.cpuMhz.at(-1)).toBe(7);
+    expect(notes).toContain("Drains are not marked for nodes with host names.");
+  });
+
   it.each([
     [() => undefined, "add platform.metrics and deploy"],
     [() => "localhost:9090", "PROMETHEUS_ADDR must be a URL"],
-    [() => "http://127.0.0.1:1", "no answer from"],
+    [() => "http://127.0.0.1:1", "no answer from Prometheus"],
     [
       async () => (await scripted(422, { error: "too many samples" })).address,
       "422 (too many samples)",
     ],
-    [async () => (await scripted(200, "<html>")).address, "answered 200 (<html>)"],
+    [async () => (await scripted(200, "<html>")).address, "answered 200 (a web page)"],
   ])("shows the rest without Prometheus, and says why: %#", async (addressOf, why) => {
     const { code, stdout, stderr } = await run(["web", "--json"], {
       PROMETHEUS_ADDR: await addressOf(),

@@ -10,6 +10,7 @@ import { registerSampleJobs } from "../../local/stack/sample-jobs.ts";
 import { startLocalStack } from "../../local/stack/stack.ts";
 import { describeNodes } from "../../views/node-states.ts";
 import { watchCluster } from "../../views/sources/watch.ts";
+import { cardsOf as readCards } from "../helpers/job-page.ts";
 import { reply, startScriptedServer } from "../helpers/scripted-server.ts";
 import { eventually } from "../helpers/wait.ts";
 
@@ -28,21 +29,7 @@ async function watch(more = {}) {
   return cluster;
 }
 
-/** A page's cards by their titles. Each row of a table is an object with the headings as its keys. */
-async function cardsOf(open, more = {}) {
-  const cluster = await watch(more);
-  const page = open(cluster);
-  await Promise.all(page.sources.map((source) => source.refresh()));
-  const { columns = [], sections } = page.show(describeNodes(cluster), new Date());
-  const rowsOf = ({ head, rows }) =>
-    rows.map((row) => Object.fromEntries(row.map((cell, at) => [head[at], cell.text ?? cell])));
-  return Object.fromEntries(
-    [...columns, ...sections].map((card) => [
-      card.title,
-      { ...card, rows: card.table && rowsOf(card.table) },
-    ]),
-  );
-}
+const cardsOf = async (open, more = {}) => readCards(await watch(more), open);
 const job = (id) => (cluster) => jobPage(cluster, `default/${id}`, "");
 
 it("says that a service at a site does not survive its loss", () =>

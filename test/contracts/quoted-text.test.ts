@@ -1,6 +1,6 @@
 import { expect, it } from "vitest";
 import { bootFailureIn } from "../../core/contracts/util/boot-log.ts";
-import { oneLine, quote, redact } from "../../core/contracts/util/text.ts";
+import { oneLine, plain, quote, redact } from "../../core/contracts/util/text.ts";
 
 const PREFIXES = ["", "[   21.500000] cloud-init[812]: ", "<13>Jan  5 10:00:00 user-data: "];
 
@@ -60,4 +60,13 @@ it("the cause of a failed boot is the command's error, and not its trace", () =>
 
 it.each(["://", "://a?.", "+", ": + ", "+ a '", "\n+ a "])("a megabyte of %j is quoted", (part) => {
   expect(quote(part.repeat(1e6 / part.length), 100).length).toBeLessThan(102);
+});
+
+it.each([
+  ["\u001b[1mbold\u001b(B\u001b[m", "bold"],
+  ["10%\r\u001b[K50%\r\r100%\r\n", "10% 50% 100%\n"],
+  ["می\u200cخواهم 👩\u200d💻", "می\u200cخواهم 👩\u200d💻"],
+  ["ad\u200dmin\u200c é\u200d\u202eé", "admin éé"],
+])("the plain text of %j is %j", (text, shown) => {
+  expect(plain(text)).toBe(shown);
 });

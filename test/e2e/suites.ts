@@ -39,11 +39,20 @@ const CONTRACTS = real(
   "leaderless-contract",
   "job-plan",
   "succeeded-runs",
+  "job-details",
 );
 const SERVERS = real("servers", "long-outage", "found-servers");
 const BACKUP = real("backup");
 const BOOTED = real("cluster", "platform", "allow-lists");
-const TOOLS = real("console", "destroy", "rebuild", "toolkit", "templates", "terraform");
+const TOOLS = real(
+  "console",
+  "console-jobs",
+  "destroy",
+  "rebuild",
+  "toolkit",
+  "templates",
+  "terraform",
+);
 
 /** Each file is in exactly one suite. A new file belongs to `deployed` or `agents`. */
 const SUITES: readonly Suite[] = [

@@ -1,17 +1,25 @@
 import { afterEach, describe, expect, test } from "vitest";
 import { openApi } from "../../../core/clients/http/api.ts";
+import { listBatchJobs, listRuns } from "../../../core/clients/nomad/batch-jobs.ts";
 import { readHostUsage } from "../../../core/clients/nomad/host-usage.ts";
 import { NOMAD } from "../../../core/clients/nomad/index.ts";
+import {
+  readJobAllocations,
+  readReservations,
+  readRunAllocations,
+} from "../../../core/clients/nomad/job-details.ts";
 import { readDeployedVersions } from "../../../core/clients/nomad/job-history.ts";
-import type { Cluster } from "./clusters.ts";
+import { followLog } from "../../../core/clients/nomad/logs.ts";
+import { type Cluster, operator } from "./clusters.ts";
 import { jobsIn } from "./jobs.ts";
 
 /** What only the pages of a node and of a job read. */
 export function detailsContract(cluster: () => Cluster): void {
-  const { get, jobOf, tidy } = jobsIn(cluster);
+  const { get, jobOf, tidy, until } = jobsIn(cluster);
 
   async function readAs(kind, read) {
-    const token = await cluster().createToken(kind);
+    const token =
+      kind === "management" ? cluster().managementToken : await cluster().createToken(kind);
     const { http, close } = openApi(NOMAD, {
       address: cluster().address,
       token: async () => token,
@@ -50,6 +58,96 @@ export function detailsContract(cluster: () => Cluster): void {
       ).rejects.toMatchObject({
         kind: "denied",
       });
+    });
+
+    test("an automatic revert has the time of its deployment, and an allocation its own reservation", async () => {
+      const job = jobOf({ id: "contract-revert", update: { AutoRevert: true, Canary: 1 } });
+      const versions = () => readAs("everywhere", (http) => readDeployedVersions(http, job.ref));
+      await job.register();
+      await job.deployed(0);
+      await job.register({ memoryMb: 900_000, image: "2" });
+      await job.deployed(1, "running");
+      const reserved = await readAs("everywhere", async (http) => {
+        const ids = (await readJobAllocations(http, job.ref)).map(({ id }) => id);
+        return readReservations(http, job.ref, ids);
+      });
+      expect([...reserved.values()]).toEqual([{ cpu: 20, memory: 20 }]);
+      const counts = { desired: 1, placed: 0, healthy: 0, unhealthy: 0 };
+      expect((await versions())[0].deployment.counts).toEqual(counts);
+
+      const { ID } = await get("/v1/job/contract-revert/deployment");
+      const failedAt = cluster().now();
+      await operator(cluster(), "POST", `/v1/deployment/fail/${ID}`, { DeploymentID: ID });
+      await job.deployed(2);
+      const [copy, , original] = (await get("/v1/job/contract-revert/versions")).Versions;
+      expect(copy.SubmitTime).toBe(original.SubmitTime);
+      expect(+(await versions())[0].createdAt).toBeGreaterThanOrEqual(+failedAt - 1);
+    });
+
+    test("a parameterized job lists its runs, the latest first, and has no allocations itself", async () => {
+      const job = jobOf({
+        id: "contract-runs",
+        type: "batch",
+        parameterized: true,
+        runsSeconds: 0,
+      });
+      const dispatch = async () =>
+        (await operator(cluster(), "POST", "/v1/job/contract-runs/dispatch", {})).DispatchedJobID;
+      const runs = (count) => readAs("everywhere", (http) => listRuns(http, count, job.ref));
+      const ended = () =>
+        until(async () =>
+          (await runs(9)).jobs.every(
+            ({ status, allocations }) => status === "dead" && allocations[0],
+          ),
+        );
+      const parent = async () =>
+        (await readAs("everywhere", (http) => listBatchJobs(http, 999))).jobs.filter(({ jobId }) =>
+          jobId.startsWith("contract-runs"),
+        );
+      await job.register();
+      expect(await parent()).toMatchObject([{ runs: [] }]);
+      await dispatch();
+      await ended();
+      const jobId = await dispatch();
+      await ended();
+      expect(await runs(1)).toMatchObject({
+        jobs: [{ jobId, parentId: "contract-runs", allocations: ["complete"], runs: undefined }],
+        hasMore: true,
+      });
+      expect(await parent()).toMatchObject([{ runs: ["dead", "dead"], allocations: [] }]);
+      expect(await readAs("everywhere", (http) => readRunAllocations(http, job.ref))).toHaveLength(
+        2,
+      );
+      const launches = async (id) =>
+        (
+          await readAs("everywhere", (http) =>
+            readDeployedVersions(http, { ...job.ref, jobId: id }),
+          )
+        )[0].launchesRuns;
+      expect([await launches("contract-runs"), await launches(jobId)]).toEqual([true, false]);
+    });
+
+    test("a followed log stays open after its task has ended, and has heartbeats", async () => {
+      const job = jobOf({ id: "contract-follow", type: "batch", runsSeconds: 0 });
+      await job.register();
+      const list = () => get("/v1/job/contract-follow/allocations");
+      await until(async () => (await list())[0]?.ClientStatus === "complete");
+      const log = {
+        namespace: "default",
+        allocation: (await list())[0].ID,
+        task: "t",
+        stream: "stdout",
+      };
+      const stop = new AbortController();
+      let frames = 0;
+      const options = {
+        bytes: 100,
+        signal: stop.signal,
+        onLine() {},
+        onFrame: () => ++frames === 3 && stop.abort(),
+      };
+      await readAs("management", (http) => followLog(http, log, options));
+      expect(stop.signal.aborted).toBe(true);
     });
   });
 }

@@ -1,0 +1,133 @@
+// A job's page, `drover services JOB` and `drover logs --follow` on a real Nomad.
+import { join } from "node:path";
+import { afterAll, beforeAll, expect, it, onTestFinished, vi } from "vitest";
+import { connectTable } from "../../../cli/deployment.ts";
+import { jobPage } from "../../../console/server/job-page.ts";
+import { servicesPage } from "../../../console/server/services.ts";
+import { readConfigFile } from "../../../core/contracts/config/file.ts";
+import { watchCluster } from "../../../views/sources/watch.ts";
+import { operator, startOwnCluster } from "../../contract-suites/nomad/clusters.ts";
+import { jobBody } from "../../contract-suites/nomad/jobs.ts";
+import { runCli, startCliWorld } from "../../helpers/cli.ts";
+import { cardsOf, follow, startRelay } from "../../helpers/job-page.ts";
+import { REPOSITORY } from "../../helpers/samples.ts";
+import { eventually } from "../../helpers/wait.ts";
+import { program } from "../machinery/programs.ts";
+
+const FILE = join(REPOSITORY, "examples/minimal.yaml");
+const IDLE = "while :; do sleep 1; done";
+
+let nomad: Awaited<ReturnType<typeof startOwnCluster>>;
+let world: Awaited<ReturnType<typeof startCliWorld>>;
+let environment: Record<string, string | undefined>;
+
+beforeAll(async () => {
+  [nomad, world] = await Promise.all([startOwnCluster(program("nomad")), startCliWorld()]);
+  environment = {
+    ...world.environment,
+    DROVER_CONFIG_FILE: FILE,
+    NOMAD_ADDR: nomad.address,
+    NOMAD_TOKEN: nomad.managementToken,
+  };
+});
+afterAll(() => Promise.all([nomad?.stop(), world?.stop()]));
+
+function look(open) {
+  for (const [name, value] of Object.entries(world.environment)) vi.stubEnv(name, value);
+  const deployment = { config: readConfigFile(FILE), table: connectTable(undefined) };
+  return cardsOf(watchCluster({ ...deployment, variables: environment }), open);
+}
+const pageOf = (id) => look((cluster) => jobPage(cluster, id, ""));
+
+/** Registers a job whose task runs a script, and stops it after the test. */
+async function submit(script: string, { task, ...job }, whole = {}) {
+  const Config = { command: "/bin/sh", args: ["-c", script] };
+  const { Job } = jobBody({ ...job, task: { Config, ...task } });
+  onTestFinished(async () => void (await operator(nomad, "DELETE", `/v1/job/${job.id}`)));
+  await operator(nomad, "POST", "/v1/jobs", { Job: { ...Job, ...whole } });
+}
+
+const NO_RETRY = {
+  RestartPolicy: { Attempts: 0, Mode: "fail" },
+  ReschedulePolicy: { Attempts: 0, Unlimited: false },
+};
+
+it("has the stderr of the one replica that crashes among ten", async () => {
+  const crash = 'if [ $NOMAD_ALLOC_INDEX = 0 ]; then echo "FATAL: no database" >&2; exit 3; fi';
+  await submit(`${crash}; echo ready; ${IDLE}`, { id: "workers", count: 10, group: NO_RETRY });
+  await eventually(async () => {
+    const cards = await pageOf("workers");
+    expect(cards.Allocations.rows.map(({ Status }) => Status)).toEqual([
+      "failed",
+      ...Array(9).fill("running"),
+    ]);
+    expect(cards["Last log lines"].logs[0].text).toBe("FATAL: no database");
+    expect(cards["Failed allocations"].logs).toMatchObject([
+      { about: expect.stringContaining("Exit Code: 3"), text: "FATAL: no database" },
+    ]);
+  });
+  expect((await runCli(["services", "workers"], environment)).stdout).toMatch(
+    /Exit Code: 3.*\| FATAL: no database/s,
+  );
+});
+
+it("shows each allocation's own reservation, also of cores, and the time of an automatic revert", async () => {
+  const job = { id: "web", update: { Canary: 1, AutoRevert: true } };
+  await submit(IDLE, { ...job, task: { Resources: { Cores: 1, MemoryMB: 128 } } });
+  const resultOf = async () => (await pageOf("web")).Deployments.rows[0].Result;
+  await expect.poll(resultOf).toBe("successful");
+  await submit(IDLE, { ...job, task: { Resources: { CPU: 500, MemoryMB: 512 } } });
+  await expect
+    .poll(async () => (await pageOf("web")).Allocations.rows)
+    .toMatchObject([
+      { Version: "1 (canary)", "CPU, MHz": matching(/ 500$/), "Memory, MB": matching(/ 512$/) },
+      { Version: "0", "CPU, MHz": matching(/ [1-9]\d{3}$/), "Memory, MB": matching(/ 128$/) },
+    ]);
+
+  const { ID } = await operator(nomad, "GET", "/v1/job/web/deployment");
+  const failedAt = Date.now();
+  await operator(nomad, "POST", `/v1/deployment/fail/${ID}`, { DeploymentID: ID });
+  await eventually(async () => {
+    const [revert] = (await pageOf("web")).Deployments.rows;
+    expect(revert.Version).toBe("2");
+    expect(revert.Submitted.at).toBeGreaterThanOrEqual(failedAt);
+  });
+});
+
+const matching = (pattern: RegExp) => expect.stringMatching(pattern);
+
+it("finds a periodic job, and shows its failed run with the log", async () => {
+  const Periodic = { Enabled: true, SpecType: "cron", Spec: "0 0 1 1 *" };
+  const job = { id: "nightly", type: "batch", group: NO_RETRY };
+  await submit("echo ERROR: no invoices; exit 1", job, { Periodic });
+  await operator(nomad, "POST", "/v1/job/nightly/periodic/force", {});
+  await eventually(async () => {
+    const run = { Job: matching(/^default\/nightly\/periodic-/), Result: "failed" };
+    expect((await look(servicesPage))["Batch jobs"].rows).toMatchObject([
+      run,
+      { Job: "nightly", Result: "1 run" },
+    ]);
+    const cards = await pageOf("nightly");
+    expect(cards["Latest runs"].rows).toMatchObject([run]);
+    expect(cards["Failed allocations"].logs).toMatchObject([{ text: "ERROR: no invoices" }]);
+  });
+});
+
+it("follows 40 logs through a deployment, and through a pause behind a load balancer", async () => {
+  const relay = await startRelay(nomad.address, 4);
+  onTestFinished(relay.close);
+  const [sidecar] = jobBody({ id: "any" }).Job.TaskGroups[0].Tasks;
+  const job = {
+    ...{ id: "wide", count: 10, update: { MaxParallel: 10 } },
+    moreTasks: [{ ...sidecar, Name: "sidecar", Config: { command: "sleep", args: ["3600"] } }],
+  };
+  await submit(`echo old version; ${IDLE}`, job);
+  const printed = follow("wide", { ...environment, NOMAD_ADDR: relay.address });
+  onTestFinished(printed.stop);
+  const count = (text) => () => printed.stdout.split(text).length - 1;
+  await expect.poll(count("old version")).toBe(10);
+  await submit(`echo new version; sleep 20; echo after a pause >&2; ${IDLE}`, job);
+  await expect.poll(count("new version")).toBe(10);
+  await expect.poll(count("after a pause")).toBe(10);
+  expect(printed.stderr).not.toMatch(/drover:|connected again/);
+});
