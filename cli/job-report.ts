@@ -145,7 +145,7 @@ export function printJobReport(job: JobRef, report: JobReport): void {
     for (const note of metrics.notes) print(hang("", note));
   }
   if (actions) {
-    const rows = actions.map(({ at, node, text }) => [formatTime(at), node, text]);
+    const rows = actions.map(({ at, node, text }) => [formatTime(at), node ?? "-", text]);
     const gap = gapInActions(details?.all);
     if (rows.length > 0 || !gap)
       section("Drover's recent actions", ["time", "node", "action"], rows);

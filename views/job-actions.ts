@@ -5,13 +5,15 @@ import { jobName } from "../core/cluster/job-names.ts";
 import { NodeId } from "../core/contracts/ids.ts";
 import type { NodeItem } from "../core/contracts/stored/node-item.ts";
 import { harmKindOf, statusOf } from "../core/nodes/status.ts";
+import { readJobHistory } from "./job-history.ts";
 import type { JobRef } from "./service-details.ts";
 import { readRuns, readUnfinished, type TableConnection } from "./sources/table.ts";
 
 /** Something that Drover did to a job, or waits to do. */
 export interface JobAction {
   readonly at: Date;
-  readonly node: string;
+  /** Null for a retry or a reported outage. */
+  readonly node: string | null;
   readonly text: string;
 }
 
@@ -19,7 +21,7 @@ const MAX_NODES = 200;
 const MAX_ACTIONS = 10;
 
 /**
- * Finds Drover's actions on a job in the records of these nodes: nodes with an operation in progress, nodes from which the
+ * Finds Drover's actions on a job in its own history, and in the records of these nodes: nodes with an operation in progress, nodes from which the
  * job's allocations have migrated, and nodes on which a run has restarted the job. A record has only its node's latest drain.
  * @returns the actions, oldest first.
  */
@@ -28,7 +30,11 @@ export async function readActions(
   job: JobRef,
   allocations: readonly JobAllocation[],
 ): Promise<JobAction[]> {
-  const [unfinished, runs] = await Promise.all([readUnfinished(connection), readRuns(connection)]);
+  const [unfinished, runs, history] = await Promise.all([
+    readUnfinished(connection),
+    readRuns(connection),
+    readJobHistory(connection, job),
+  ]);
   const restarted = runs
     .toReversed()
     .flatMap(({ nodes = [] }) => nodes)
@@ -42,10 +48,15 @@ export async function readActions(
     .filter((id) => !unfinished.some(({ nodeId }) => nodeId === id))
     .slice(0, MAX_NODES);
   const finished = await readNodeRecords(connection.documents, connection.table, ids);
-  return [...unfinished, ...finished.values()]
-    .flatMap((record) => (record === "unreadable" ? [] : [...actionsIn(record, job, allocations)]))
-    .sort((a, b) => a.at.getTime() - b.at.getTime())
-    .slice(-MAX_ACTIONS);
+  const ofNodes = [...unfinished, ...finished.values()].flatMap((record) =>
+    record === "unreadable" ? [] : [...actionsIn(record, job, allocations)],
+  );
+  const ofJob = history.map(({ at, outcome, why }) => ({
+    at,
+    node: null,
+    text: `${outcome}: ${why}`,
+  }));
+  return [...ofNodes, ...ofJob].sort((a, b) => a.at.getTime() - b.at.getTime()).slice(-MAX_ACTIONS);
 }
 
 function* actionsIn(

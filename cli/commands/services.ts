@@ -9,6 +9,7 @@ import { repairOnPage, uniqueName } from "../../views/service-details.ts";
 import {
   askJobs,
   openServices,
+  problemTexts,
   restartsOf,
   type Services,
   summaryOf,
@@ -194,7 +195,7 @@ function printRows(
     );
   for (const row of rows.filter(({ problems }) => problems.length > 0)) {
     print(hang("", plain(`${uniqueName(row)}, group ${row.group}:`).replace(/\s/g, " ")));
-    for (const { text } of row.problems) {
+    for (const text of problemTexts(row)) {
       const lines = text.split(/ (?=\((?:to allow|move) it)|(?<=node:) /);
       print(hang("  - ", lines.join("\n")));
     }

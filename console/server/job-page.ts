@@ -169,10 +169,19 @@ function keepLast<Key, Value>(make: (key: Key) => Value): (key: Key) => Value {
 function actionsCard(actions: ReturnType<typeof openSources>["actions"]): Section {
   const { found, gap } = actions.value ?? {};
   const lines = found
-    ?.map(({ at, node, text }) => ({ at: at.getTime(), step: node, kind: "did" as const, text }))
+    ?.map(({ at, node, text }) => ({
+      at: at.getTime(),
+      step: node ?? "",
+      kind: "did" as const,
+      text,
+    }))
     .reverse();
   const section = { title: "Drover's recent actions", note: gap, lines };
-  return card(actions, section, gap ?? "No recent drain has touched it.");
+  return card(
+    actions,
+    section,
+    gap ?? "No recent drain has touched it, and Drover has not retried it or reported an outage.",
+  );
 }
 
 function chartsCard(metrics: JobMetrics | undefined): Section {

@@ -1,7 +1,14 @@
 import { hasFault, type Repair, type ServiceRow } from "../../core/contracts/stored/services.ts";
 import { type Batches, type BatchRow, KINDS, readBatches } from "../../views/job-batches.ts";
 import { type JobRef, uniqueName } from "../../views/service-details.ts";
-import { askJobs, restartsOf, summaryOf, survivalOf, URGENT } from "../../views/services.ts";
+import {
+  askJobs,
+  problemTexts,
+  restartsOf,
+  summaryOf,
+  survivalOf,
+  URGENT,
+} from "../../views/services.ts";
 import { siteSurvivalOf } from "../../views/sites.ts";
 import { Source } from "../../views/sources/source.ts";
 import type { Cluster } from "../../views/sources/watch.ts";
@@ -119,8 +126,8 @@ function jobLink(job: JobRef): Text {
   return { text: uniqueName(job), href: hrefOf(job), alias: `${job.namespace}/${job.jobId}` };
 }
 
-function problemsCell({ problems }: ServiceRow, repair: Repair | undefined): Cell {
-  const text = problems.map((each) => each.text).join("; ");
+function problemsCell(row: ServiceRow, repair: Repair | undefined): Cell {
+  const text = problemTexts(row).join("; ");
   return repair ? { text: `${text}. ${repair.advice}`, command: repair.command } : { text };
 }
 

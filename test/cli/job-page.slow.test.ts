@@ -154,6 +154,18 @@ it("does not call a scaling successful whose failed deployment Nomad has collect
   expect(rows.map(({ Result }) => Result)).toEqual(["stopped", "no record", "successful"]);
 });
 
+it("says that a service in a crash loop has been healthy since its last crash", async () => {
+  const [replica] = await serve({ id: "repaired", restarts: { delaySeconds: 1 } });
+  for (let crash = 0; crash < 2; crash++) {
+    nomad.exitTask(replica);
+    await clock.advance(5);
+  }
+  const recovered = /crash loop.*1 of 1 healthy since the last crash at [\d: -]+ UTC/s;
+  expect((await drover(["status", "--all"], environment)).stdout).toMatch(recovered);
+  expect((await run(["repaired"])).stdout).toMatch(recovered);
+  expect((await pageOf("repaired"))["Task groups"].rows[0].Problems).toMatch(recovered);
+});
+
 describe("batch jobs", async () => {
   const batch = { type: "batch", namespace: "billing", runsSeconds: 1, restarts: { attempts: 0 } };
   const logs = { stderr: ["ERROR: no invoices"] };
