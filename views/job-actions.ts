@@ -2,7 +2,6 @@ import { readNodeRecords } from "../core/clients/aws/records.ts";
 import type { JobAllocation } from "../core/clients/nomad/job-details.ts";
 import { instanceNamed } from "../core/cluster/identity.ts";
 import { jobName } from "../core/cluster/job-names.ts";
-import { NodeId } from "../core/contracts/ids.ts";
 import type { NodeItem } from "../core/contracts/stored/node-item.ts";
 import { harmKindOf, statusOf } from "../core/nodes/status.ts";
 import { readJobHistory } from "./job-history.ts";
@@ -44,7 +43,7 @@ export async function readActions(
     ...restarted.map(({ nodeId }) => nodeId),
   ];
   const ids = [...new Set(names)]
-    .flatMap((name) => nodeIdNamed(name) ?? [])
+    .flatMap((name) => instanceNamed(name) ?? [])
     .filter((id) => !unfinished.some(({ nodeId }) => nodeId === id))
     .slice(0, MAX_NODES);
   const finished = await readNodeRecords(connection.documents, connection.table, ids);
@@ -74,7 +73,7 @@ function* actionsIn(
     yield { at, node, text: `Added a second replica of group ${group} for the drain.` };
   }
   const wasOnNode = ({ nodeId, nodeName }: JobAllocation): boolean =>
-    nodeId === record.nomadNodeId || nodeIdNamed(nodeName) === node;
+    nodeId === record.nomadNodeId || instanceNamed(nodeName) === node;
   const moved = allocations.filter((each) => each.isMigrated && wasOnNode(each));
   if (started?.isByDrover && moved.length > 0) {
     const ids = moved.map(({ id }) => id.slice(0, 8)).join(", ");
@@ -97,17 +96,12 @@ export function reasonsOf({ intents }: Pick<NodeItem, "intents">): string {
   return [...new Set(intents.map(({ reason }) => reason))].join(", ");
 }
 
-/** The id of Drover's record of a node, if the node's name says it. Nomad's default name is the host name, which does not. */
-export function nodeIdNamed(name: string): NodeId | undefined {
-  return NodeId.safeParse(instanceNamed(name) ?? name).data;
-}
-
 /** Why `readActions` may miss drains of the job; undefined if it does not. @param allocations undefined if unread. */
 export function gapInActions(
   allocations: readonly JobAllocation[] | undefined,
 ): string | undefined {
   if (!allocations) return "Drains may be missing, since the job's allocations were not read.";
-  return allocations.every(({ nodeName }) => nodeIdNamed(nodeName))
+  return allocations.every(({ nodeName }) => instanceNamed(nodeName))
     ? undefined
     : "Finished drains are not shown for nodes with host names: see drover outcomes.";
 }

@@ -2,11 +2,12 @@ import { readNodeRecords } from "../core/clients/aws/records.ts";
 import type { Variables } from "../core/clients/http/variables.ts";
 import { type DeployedVersion, readDeployedVersions } from "../core/clients/nomad/job-history.ts";
 import type { RangeQuery, Series, Steps } from "../core/clients/prometheus.ts";
+import { instanceNamed } from "../core/cluster/identity.ts";
 import type { Config } from "../core/contracts/config/index.ts";
 import { counted } from "../core/contracts/util/text.ts";
 import { addSeconds } from "../core/contracts/util/time.ts";
 import { statusOf } from "../core/nodes/status.ts";
-import { nodeIdNamed, reasonsOf } from "./job-actions.ts";
+import { reasonsOf } from "./job-actions.ts";
 import {
   nodesQuery,
   requestQueries,
@@ -128,7 +129,7 @@ async function readJobMetrics(
       : `Requests and deployments are not shown. ${describeMissingAnswer("Nomad", nomadAnswer)}`,
     drains.kind !== "said" &&
       `Drains are not shown. ${describeMissingAnswer("Drover's table", drains)}`,
-    nodes.some(({ labels: { node = "" } }) => !nodeIdNamed(node)) &&
+    nodes.some(({ labels: { node = "" } }) => !instanceNamed(node)) &&
       "Drains are not marked for nodes with host names.",
   ].flatMap((note) => note || []);
   return { range, stepSeconds, times, series: Object.fromEntries(series), marks, notes };
@@ -170,7 +171,7 @@ async function readDrains(
 ): Promise<Mark[]> {
   const presence = new Map(
     nodes.flatMap(({ labels: { node: name = "" }, values }) => {
-      const id = nodeIdNamed(name);
+      const id = instanceNamed(name);
       return id ? [[id, values] as const] : [];
     }),
   );

@@ -2,9 +2,10 @@ import {
   type DeployedVersion,
   readDeployedVersions,
 } from "../../core/clients/nomad/job-history.ts";
+import { instanceNamed } from "../../core/cluster/identity.ts";
 import { parentOf } from "../../core/cluster/job-names.ts";
 import type { ServiceRow } from "../../core/contracts/stored/services.ts";
-import { gapInActions, nodeIdNamed, readActions } from "../../views/job-actions.ts";
+import { gapInActions, readActions } from "../../views/job-actions.ts";
 import { type Batches, readRunsOf } from "../../views/job-batches.ts";
 import { readFailures } from "../../views/job-failures.ts";
 import {
@@ -236,7 +237,7 @@ function toneOf(allocation: ShownAllocation): Tone {
 /** A node's page goes by its instance, which a host name does not show. */
 function nodeLink({ nodeId, nodeName }: ShownAllocation, nodes: readonly DescribedNode[]): Text {
   const id =
-    nodeIdNamed(nodeName) ??
+    instanceNamed(nodeName) ??
     nodes.find(({ nomad, record }) =>
       [record?.nomadNodeId, ...nomad.map((each) => each.id)].includes(nodeId),
     )?.node;

@@ -12,7 +12,7 @@ import {
 import { siteSurvivalOf } from "../../views/sites.ts";
 import { Source } from "../../views/sources/source.ts";
 import type { Cluster } from "../../views/sources/watch.ts";
-import { card, type OpenPage, pathOf, time } from "./pages.ts";
+import { card, type OpenPage, pathOf, stale, time } from "./pages.ts";
 import type { Cell, Page, Section, Table, Text, Tone } from "./view.ts";
 
 /** The address of a job's page. */
@@ -62,15 +62,15 @@ export function taskGroupsCard(
 ): Section {
   const { services } = cluster.sources;
   const { notes = [], hidden, omitted, at } = services.value ?? {};
-  const table = rowsTable(rows, isCurrent(cluster), repairOf);
+  const table = rowsTable(rows, repairOf);
   const isWhole = isCurrent(cluster) && !hidden && !omitted;
   const shown = card(
     services,
     { title: "Task groups", note: notes.join(" "), table },
     [...(isWhole ? [ifNothing] : []), ...notes].join(" "),
   );
-  if (!at || isCurrent(cluster)) return shown;
-  return { ...shown, badge: { text: "stale", tone: "warn" }, facts: [["As of", time(at)]] };
+  // The list's own time counts, not that of the answer that brought it.
+  return !at || isCurrent(cluster) ? shown : stale({ ...shown, facts: [] }, at.getTime());
 }
 
 const DRAIN_TONES: Readonly<Record<string, Tone>> = {
@@ -82,7 +82,6 @@ const DRAIN_TONES: Readonly<Record<string, Tone>> = {
 
 function rowsTable(
   rows: readonly ServiceRow[],
-  isCurrent: boolean,
   repairOf: (row: ServiceRow) => Repair | undefined,
 ): Table {
   const hasSites = rows.some(({ siteLoss }) => siteLoss);
@@ -101,7 +100,7 @@ function rowsTable(
     ],
     rows: rows.map((row) => {
       // Green promises that the service works now, and that a drain would not harm it.
-      const isKnownWell = isCurrent && row.checks === "read" && !hasFault(row);
+      const isKnownWell = row.checks === "read" && !hasFault(row);
       const badge = (text: string, tone: Tone): Text => ({
         text,
         tone: tone === "ok" && !isKnownWell ? "idle" : tone,

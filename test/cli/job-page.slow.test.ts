@@ -3,6 +3,7 @@ import { afterAll, afterEach, describe, expect, it, vi } from "vitest";
 import { connectTable } from "../../cli/deployment.ts";
 import { jobPage } from "../../console/server/job-page.ts";
 import { servicesPage } from "../../console/server/services.ts";
+import { createJobJournal } from "../../core/clients/aws/job-journal.ts";
 import { readConfigFile } from "../../core/contracts/config/file.ts";
 import { VirtualClock } from "../../local/clock.ts";
 import { watchCluster } from "../../views/sources/watch.ts";
@@ -142,18 +143,6 @@ it("shows what each allocation reserves, marks a canary, and counts the deployme
   expect(Deployments.rows[0].Why).toMatch(/running: 1 of 1 placed, 1 healthy, 0 unhealthy$/);
 });
 
-it("does not call a scaling successful whose failed deployment Nomad has collected", async () => {
-  await serve({ id: "scaled", distinctHosts: true, count: 2 });
-  const scaled = nomad.scaleJob(nomad.job("scaled"), 3);
-  await clock.advance(1);
-  nomad.failDeployment(scaled);
-  nomad.stopJob("scaled");
-  await clock.advance(5);
-  nomad.collectGarbage();
-  const { rows } = (await pageOf("default/scaled")).Deployments;
-  expect(rows.map(({ Result }) => Result)).toEqual(["stopped", "no record", "successful"]);
-});
-
 it("says that a service in a crash loop has been healthy since its last crash", async () => {
   const [replica] = await serve({ id: "repaired", restarts: { delaySeconds: 1 } });
   for (let crash = 0; crash < 2; crash++) {
@@ -161,7 +150,7 @@ it("says that a service in a crash loop has been healthy since its last crash", 
     await clock.advance(5);
   }
   const recovered = /crash loop.*1 of 1 healthy since the last crash at [\d: -]+ UTC/s;
-  expect((await drover(["status", "--all"], environment)).stdout).toMatch(recovered);
+  expect((await drover(["status", "--screen-json"], environment)).stdout).toMatch(recovered);
   expect((await run(["repaired"])).stdout).toMatch(recovered);
   expect((await pageOf("repaired"))["Task groups"].rows[0].Problems).toMatch(recovered);
 });
@@ -223,6 +212,23 @@ it("says that a namespace is denied, and not that the job or its drains are abse
   const cards = await pageOf("shop/orders", "", { NOMAD_TOKEN });
   expect(cards["Task groups"].note).toMatch(/^The Nomad token lacks read-job/);
   expect(cards["Drover's recent actions"].note).toContain("allocations were not read");
+});
+
+it("has a job's retries among Drover's actions", async () => {
+  await serve({ id: "retried" });
+  const line = {
+    namespace: "default",
+    jobId: "retried",
+    outcome: "retried",
+    why: "it kept failing",
+  };
+  const { documents, table } = watch().table;
+  const journal = createJobJournal(documents, { table, retentionDays: 1, writerId: "test" });
+  await journal.write([{ ...line, at: new Date() }]);
+  expect((await pageOf("retried"))["Drover's recent actions"].lines).toMatchObject([
+    { text: "retried: it kept failing" },
+  ]);
+  expect((await run(["retried"])).stdout).toMatch(/recent actions.*retried: it kept failing/s);
 });
 
 it("tells the job billing/web in default from the job web in billing", async () => {
@@ -301,4 +307,17 @@ describe("a service that is down, when its sources fail", async () => {
     const { cells } = (await pageOf("front"))["Task groups"];
     expect(cells[0].Healthy.tone).toBe("idle");
   });
+});
+
+// Last, since it has Nomad collect all that has ended.
+it("does not call a scaling successful whose failed deployment Nomad has collected", async () => {
+  await serve({ id: "scaled", distinctHosts: true, count: 2 });
+  const scaled = nomad.scaleJob(nomad.job("scaled"), 3);
+  await clock.advance(1);
+  nomad.failDeployment(scaled);
+  nomad.stopJob("scaled");
+  await clock.advance(5);
+  nomad.collectGarbage();
+  const { rows } = (await pageOf("default/scaled")).Deployments;
+  expect(rows.map(({ Result }) => Result)).toEqual(["stopped", "no record", "successful"]);
 });
