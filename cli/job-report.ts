@@ -3,7 +3,7 @@ import { quoted } from "../core/contracts/util/text.ts";
 import { formatTime } from "../core/contracts/util/time.ts";
 import { gapInActions, type JobAction, readActions } from "../views/job-actions.ts";
 import { type Batches, type BatchRow, KINDS, readRunsOf } from "../views/job-batches.ts";
-import { type Failure, readFailures } from "../views/job-failures.ts";
+import { FAILURE_LINES, type Failure, readFailures } from "../views/job-failures.ts";
 import {
   askJobMetrics,
   chartsOf,
@@ -156,8 +156,6 @@ export function printJobReport(job: JobRef, report: JobReport): void {
   if (details) print(`In Nomad: ${nomadLink(process.env.NOMAD_ADDR, job)}`);
 }
 
-/** Enough for most stack traces. */
-const MAX_LINES = 30;
 const MAX_LINE_LENGTH = 500;
 
 function printFailure({ allocation, at, why, log }: Failure): void {
@@ -170,9 +168,9 @@ function formatTail(log: Tail): string {
   if (unread) return hang("  ", `${titleOf(log)} can't be read: ${unread}`);
   if (lines.length === 0) return "  The task has written nothing.";
   const part =
-    lines.length > MAX_LINES ? `, the last ${MAX_LINES} lines (drover logs has more)` : "";
+    lines.length > FAILURE_LINES ? `, the last ${FAILURE_LINES} lines (drover logs has more)` : "";
   const shown = lines
-    .slice(-MAX_LINES)
+    .slice(-FAILURE_LINES)
     .map(
       (line) => `  | ${line.slice(0, MAX_LINE_LENGTH)}${line.length > MAX_LINE_LENGTH ? "…" : ""}`,
     );

@@ -15,6 +15,9 @@ export interface Failure {
   readonly log: Tail | undefined;
 }
 
+/** How many lines of a failure's log are shown at first: enough for most stack traces. */
+export const FAILURE_LINES = 30;
+
 const MAX_FAILURES = 3;
 const TAIL_BYTES = 32_768;
 

@@ -2,7 +2,7 @@ import type { ApiHttp } from "../../core/clients/http/api.ts";
 import { readJobVersions } from "../../core/clients/nomad/job-versions.ts";
 import { counted } from "../../core/contracts/util/text.ts";
 import { addSeconds, formatTime } from "../../core/contracts/util/time.ts";
-import type { Failure } from "../../views/job-failures.ts";
+import { FAILURE_LINES, type Failure } from "../../views/job-failures.ts";
 import { hasFailed, type JobRef, readAllocations } from "../../views/service-details.ts";
 import { askJobs } from "../../views/services.ts";
 import { type Answer, answered, ask, describeMissingAnswer } from "../../views/sources/answer.ts";
@@ -105,7 +105,8 @@ function logOf(tail: Tail): Log {
 /** A failed allocation: why it has failed, above the end of its log. */
 export function failureLog({ allocation, at, why, log }: Failure): Log {
   const about = `${formatTime(at)}: ${why}`;
-  if (log && (log.unread || log.lines.length > 0)) return { ...logOf(log), about };
+  if (log && (log.unread || log.lines.length > 0))
+    return { ...logOf(log), about, shown: FAILURE_LINES };
   const title = `${allocation.slice(0, 8)}: ${log ? "its task has written nothing" : "no task has started"}`;
   return { title, about, text: "", shown: 0 };
 }

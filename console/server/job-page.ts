@@ -5,6 +5,7 @@ import {
 import { instanceNamed } from "../../core/cluster/identity.ts";
 import { parentOf } from "../../core/cluster/job-names.ts";
 import type { ServiceRow } from "../../core/contracts/stored/services.ts";
+import { UserError } from "../../views/errors.ts";
 import { gapInActions, readActions } from "../../views/job-actions.ts";
 import { type Batches, readRunsOf } from "../../views/job-batches.ts";
 import { readFailures } from "../../views/job-failures.ts";
@@ -132,7 +133,8 @@ function openSources(cluster: Cluster, job: JobRef) {
   const failures = polled("Failed allocations", 5, async () => {
     const { services } = cluster.sources;
     await Promise.all([details.refresh(), services.value ? undefined : services.refresh()]);
-    const found = details.fresh;
+    if (details.state.state === "failed") throw new UserError(details.state.why);
+    const found = details.value;
     return found ? readFailures(variables, job.namespace, found, rowsOf(cluster, job)) : [];
   });
   const runs = new Source<Batches>("Latest runs", 5, async () => {
@@ -275,7 +277,8 @@ function deploymentsCard(
   details: JobDetails | undefined,
 ): Section {
   const rows = (versions ?? []).map(({ version, deployment, isStopped, ...each }): Cell[] => {
-    const { status = isStopped ? "stopped" : "no record", description = "" } = deployment ?? {};
+    const without = each.isBatch ? "no deployment" : "no record";
+    const { status = isStopped ? "stopped" : without, description = "" } = deployment ?? {};
     const running = details?.all.filter((it) => it.isRunning && it.version === version);
     return [
       String(version),

@@ -68,16 +68,14 @@ async function go(address: string): Promise<void> {
 it("shows why a job fails, with the repair, at its natural address", async () => {
   await go("services/shop/orders");
   await sees(card("Task groups"), /4 \/ 5.*Correct the cause.*nomad job eval -force-reschedule/s);
-  await sees(card("Failed allocations"), /stderr: the last 12 of 27 lines.*step24/s);
+  await sees(card("Failed allocations"), /stderr\s+Exception in thread.*step24/s);
   await sees(card("Allocations").locator("tbody tr").first(), "failed");
   await inspect("job-failing", page);
-  await card("Failed allocations").getByRole("button", { name: "Show all" }).click();
-  await sees(card("Failed allocations"), /Exception in thread.*step24/s);
 });
 
 it("shows a match of the filter within its stack trace, in the chosen allocation's log", async () => {
   const logs = card("Last log lines");
-  await sees(logs, "step24");
+  await sees(logs, /the last 12 of 27 lines.*step24/s);
   const link = card("Allocations").locator("tbody tr").last().getByRole("link").first();
   const id = await link.innerText();
   await link.click();
