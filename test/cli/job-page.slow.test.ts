@@ -133,12 +133,16 @@ it("makes no more requests for 200 allocations than for 20", async () => {
 });
 
 it("shows what each allocation reserves, marks a canary, and counts the deployment's progress", async () => {
-  await serve({ id: "grown", memoryMb: 128 });
+  await serve({ id: "grown", memoryMb: 128, cpu: 0, cores: 2 });
   await serve({ id: "grown", memoryMb: 512, canaries: 1, image: "2" });
   const { Allocations, Deployments } = await pageOf("default/grown");
   expect(Allocations.rows).toMatchObject([
     { Version: "1 (canary)", "Memory, MB": expect.stringMatching(/ 512$/) },
-    { Version: "0", "Memory, MB": expect.stringMatching(/ 128$/) },
+    {
+      Version: "0",
+      "CPU, MHz": expect.stringMatching(/ \d{4}$/),
+      "Memory, MB": expect.stringMatching(/ 128$/),
+    },
   ]);
   expect(Deployments.rows[0].Why).toMatch(/running: 1 of 1 placed, 1 healthy, 0 unhealthy$/);
 });

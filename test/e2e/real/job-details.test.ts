@@ -22,7 +22,14 @@ let world: Awaited<ReturnType<typeof startCliWorld>>;
 let environment: Record<string, string | undefined>;
 
 beforeAll(async () => {
-  [nomad, world] = await Promise.all([startOwnCluster(program("nomad")), startCliWorld()]);
+  const aws = {
+    AWS_REGION: "eu-central-1",
+    AWS_ACCESS_KEY_ID: "local",
+    AWS_SECRET_ACCESS_KEY: "local",
+  };
+  for (const [name, value] of Object.entries(aws)) vi.stubEnv(name, value);
+  world = await startCliWorld();
+  nomad = await startOwnCluster(program("nomad"));
   environment = {
     ...world.environment,
     DROVER_CONFIG_FILE: FILE,
@@ -71,9 +78,9 @@ it("has the stderr of the one replica that crashes among ten", async () => {
   );
 });
 
-it("shows each allocation's own reservation, also of cores, and the time of an automatic revert", async () => {
+it("shows each allocation's own reservation, and the time of an automatic revert", async () => {
   const job = { id: "web", update: { Canary: 1, AutoRevert: true } };
-  await submit(IDLE, { ...job, task: { Resources: { Cores: 1, MemoryMB: 128 } } });
+  await submit(IDLE, { ...job, task: { Resources: { CPU: 200, MemoryMB: 128 } } });
   const resultOf = async () => (await pageOf("web")).Deployments.rows[0].Result;
   await expect.poll(resultOf).toBe("successful");
   await submit(IDLE, { ...job, task: { Resources: { CPU: 500, MemoryMB: 512 } } });
@@ -81,7 +88,7 @@ it("shows each allocation's own reservation, also of cores, and the time of an a
     .poll(async () => (await pageOf("web")).Allocations.rows)
     .toMatchObject([
       { Version: "1 (canary)", "CPU, MHz": matching(/ 500$/), "Memory, MB": matching(/ 512$/) },
-      { Version: "0", "CPU, MHz": matching(/ [1-9]\d{3}$/), "Memory, MB": matching(/ 128$/) },
+      { Version: "0", "CPU, MHz": matching(/ 200$/), "Memory, MB": matching(/ 128$/) },
     ]);
 
   const { ID } = await operator(nomad, "GET", "/v1/job/web/deployment");
