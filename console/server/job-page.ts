@@ -294,7 +294,7 @@ function deploymentsCard(
 }
 
 function progressOf(deployment: DeployedVersion["deployment"]): string {
-  if (!deployment?.counts) return "";
+  if (!deployment?.counts || !["running", "paused"].includes(deployment.status)) return "";
   const { desired, placed, healthy, unhealthy } = deployment.counts;
   return `: ${placed} of ${desired} placed, ${healthy} healthy, ${unhealthy} unhealthy`;
 }

@@ -133,8 +133,9 @@ it("makes no more requests for 200 allocations than for 20", async () => {
 });
 
 it("shows what each allocation reserves, marks a canary, and counts the deployment's progress", async () => {
-  await serve({ id: "grown", memoryMb: 128, cpu: 0, cores: 2 });
-  await serve({ id: "grown", memoryMb: 512, canaries: 1, image: "2" });
+  nomad.addNode({ nodePool: "cores", resources: { cores: 8 } });
+  await serve({ id: "grown", nodePool: "cores", memoryMb: 128, cpu: 0, cores: 2 });
+  await serve({ id: "grown", nodePool: "cores", memoryMb: 512, canaries: 1, image: "2" });
   const { Allocations, Deployments } = await pageOf("default/grown");
   expect(Allocations.rows).toMatchObject([
     { Version: "1 (canary)", "Memory, MB": expect.stringMatching(/ 512$/) },
