@@ -133,15 +133,15 @@ it("makes no more requests for 200 allocations than for 20", async () => {
 });
 
 it("shows what each allocation reserves, marks a canary, and counts the deployment's progress", async () => {
-  nomad.addNode({ nodePool: "cores", resources: { cores: 8 } });
-  await serve({ id: "grown", nodePool: "cores", memoryMb: 128, cpu: 0, cores: 2 });
+  nomad.addNode({ nodePool: "cores" });
+  await serve({ id: "grown", nodePool: "cores", memoryMb: 128, cpu: 0, cores: 1 });
   await serve({ id: "grown", nodePool: "cores", memoryMb: 512, canaries: 1, image: "2" });
   const { Allocations, Deployments } = await pageOf("default/grown");
   expect(Allocations.rows).toMatchObject([
     { Version: "1 (canary)", "Memory, MB": expect.stringMatching(/ 512$/) },
     {
       Version: "0",
-      "CPU, MHz": expect.stringMatching(/ \d{4}$/),
+      "CPU, MHz": expect.stringMatching(/ 10000$/),
       "Memory, MB": expect.stringMatching(/ 128$/),
     },
   ]);
