@@ -4,6 +4,7 @@ import { type DeployedVersion, readDeployedVersions } from "../core/clients/noma
 import type { RangeQuery, Series, Steps } from "../core/clients/prometheus.ts";
 import { instanceNamed } from "../core/cluster/identity.ts";
 import type { Config } from "../core/contracts/config/index.ts";
+import type { NodeId } from "../core/contracts/ids.ts";
 import { counted } from "../core/contracts/util/text.ts";
 import { addSeconds } from "../core/contracts/util/time.ts";
 import { statusOf } from "../core/nodes/status.ts";
@@ -169,7 +170,7 @@ async function readDrains(
   nodes: readonly Series[],
   times: readonly Date[],
 ): Promise<Mark[]> {
-  const presence = new Map(
+  const presence = new Map<NodeId, Values>(
     nodes.flatMap(({ labels: { node: name = "" }, values }) => {
       const id = instanceNamed(name);
       return id ? [[id, values] as const] : [];
