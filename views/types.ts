@@ -45,6 +45,8 @@ export interface Work {
   readonly waitsFor: string;
   /** Missing when only the clean-up is left. */
   readonly deadlineAt?: number;
+  /** What happens at `deadlineAt`, such as `until the cordon ends`. */
+  readonly until: string;
 }
 
 export interface Pool {

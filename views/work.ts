@@ -54,7 +54,14 @@ export function waitsFor(record: NodeItem): string {
 
 /** The operation on a node as a sequence of phases. */
 export function operationProgressOf(record: NodeItem): Work {
-  const { milestones, allocationsLeft: left, isEmpty, isGone, keptUntil } = statusOf(record);
+  const {
+    milestones,
+    allocationsLeft: left,
+    isEmpty,
+    isGone,
+    hasBegun,
+    keptUntil,
+  } = statusOf(record);
   const phases = Object.entries(milestones);
   const reached = phases.findLastIndex(([, isReached]) => isReached) + 1;
   const [phase = "waiting"] = phases[reached - 1] ?? [];
@@ -69,6 +76,9 @@ export function operationProgressOf(record: NodeItem): Work {
     isForced: typeOf(record) === "forced",
     waitsFor: waitsFor(record),
     deadlineAt: (isEmpty || isGone) && !keptUntil ? undefined : record.deadlineAt.getTime(),
+    until: keptUntil
+      ? "until the cordon ends"
+      : `until ${hasBegun ? "the drain's deadline" : "Drover stops waiting"}`,
   };
 }
 

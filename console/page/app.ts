@@ -8,12 +8,15 @@ import { type Live, logIn, useBrowser, useLive } from "./live.ts";
 import { Overview } from "./overview.ts";
 import { NodeList, page } from "./pages.ts";
 import { badge, button, heading, icon, iconButton, mark, type Open, relative } from "./parts.ts";
+import { useScrollPosition } from "./places.ts";
 import { RunbookDialog } from "./runbook.ts";
 
+/** Such as `#/services/shop/web?range=day`. The slashes in an id may be encoded. */
+const ADDRESS = /^#\/([^/?]*)\/?([^?]*)\??(.*)/;
+
 function App() {
-  const [, first, second = "", range = ""] = useBrowser("hashchange", () => location.hash).split(
-    "/",
-  );
+  const [, first, second = "", choices = ""] =
+    ADDRESS.exec(useBrowser("hashchange", () => location.hash)) ?? [];
   const { list, title } = PAGES.find((each) => each.list === first) ?? PAGES[0];
   // Unlike decodeURIComponent, this does not throw for an address that was cut off.
   const id = new URLSearchParams(`id=${second}`).get("id") ?? "";
@@ -23,7 +26,7 @@ function App() {
   // The answer to a dialog that was closed must not count for the next one.
   const dryRunId = dryRun.of === action ? dryRun.id : "";
   const [open] = useState<Open>(() => (opened: Action) => setAction({ ...opened }));
-  const live = useLive(list, id, range, dryRunId);
+  const live = useLive(list, id, choices, dryRunId);
   const { view } = live;
   const isLive = live.connection === "live";
   const needs = view?.status.needs.length ?? 0;
@@ -33,9 +36,12 @@ function App() {
     document.title = `${id || title} · ${view?.setup.name ?? "Drover"}`;
   });
   useLayoutEffect(() => {
-    scrollTo(0, 0);
+    // A form belongs to the page on which it was opened.
+    setAction(undefined);
     document.querySelector("main")?.focus({ preventScroll: true });
   }, [list, id]);
+  const drawn = content(live, list, id, open);
+  useScrollPosition(`${list}/${id}`, drawn !== undefined);
 
   const entry = (
     each: (typeof PAGES)[number],
@@ -67,7 +73,7 @@ function App() {
     <nav aria-label="Pages"><div>${PAGES.map(entry)}</div></nav>
     <main tabindex="-1">
       ${isLive ? unread(view?.sources ?? []) : disconnected(live)}
-      <div class="page ${isLive ? "" : "stale"}">${content(live, list, id, open) ?? heading(id || title, "")}</div>
+      <div class="page ${isLive ? "" : "stale"}">${drawn ?? heading(id || title, "")}</div>
     </main>
     ${form}
     ${showsKeys && keysDialog(() => setShowsKeys(false))}`;
@@ -96,7 +102,7 @@ function content({ view, nodes, path, connection }: Live, list: string, id: stri
       open,
     });
   }
-  if (list === "nodes" && !id) return h(NodeList, { nodes });
+  if (list === "nodes" && !id) return h(NodeList, { nodes, sites: view.sites });
   return view.page && path === `${list}/${id}` ? page(view.page, open) : undefined;
 }
 

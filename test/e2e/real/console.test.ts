@@ -1,4 +1,3 @@
-import { join } from "node:path";
 import axe from "axe-core";
 import type { Browser, Locator, Page } from "playwright-core";
 import { afterAll, afterEach, beforeAll, expect, it, onTestFinished } from "vitest";
@@ -9,7 +8,7 @@ import { runCli } from "../../helpers/cli.ts";
 import { instanceIds, spawnConsole, ZONES } from "../../helpers/console.ts";
 import { HANG_LIMITS } from "../../helpers/wait.ts";
 import { launchChromium } from "../machinery/browser.ts";
-import { REPOSITORY } from "../machinery/processes.ts";
+import { inspect as inspectPage, SCREENS } from "../machinery/screens.ts";
 
 const [WEB, BATCH] = [instanceIds("web", 42), instanceIds("batch", 21)];
 const [DRAINED = "", LEAVING = "", STRANGE = ""] = WEB;
@@ -68,8 +67,6 @@ afterAll(async () => {
 });
 afterEach(() => expect(errors.splice(0)).toEqual([]));
 
-const SCREENS = { narrow: { width: 390, height: 844 }, wide: { width: 1360, height: 860 } };
-
 /** Opens an address in a browser that has not seen the console before. */
 async function visit(address: string): Promise<Page> {
   const opened = await browser.newPage({ viewport: SCREENS.wide });
@@ -99,41 +96,7 @@ function occupy(node: string, id: string, count: number): void {
   });
 }
 
-/** Takes screenshots at both widths in both themes, and has axe check each width and each theme. */
-async function inspect(name: string, shown = page, isWhole = true): Promise<void> {
-  const fullPage = isWhole && (await shown.locator("dialog").count()) === 0;
-  for (const [screen, colorScheme] of [
-    ["wide", "dark"],
-    ["narrow", "light"],
-    ["narrow", "dark"],
-    ["wide", "light"],
-  ] as const) {
-    await shown.setViewportSize(SCREENS[screen]);
-    await shown.emulateMedia({ colorScheme });
-    // A chart follows its new width and theme in the next frames.
-    for (let frame = 0; frame < 3; frame++)
-      await shown.evaluate("new Promise(requestAnimationFrame)");
-    const file = `${name}-${screen}-${colorScheme}.png`;
-    await shown.screenshot({
-      path: join(REPOSITORY, ".drover", "screenshots", file),
-      fullPage,
-      caret: "initial",
-    });
-    expect
-      .soft(await shown.evaluate("document.documentElement.scrollWidth"), file)
-      .toBe(SCREENS[screen].width);
-    if ((screen === "wide") !== (colorScheme === "light")) continue;
-    const found = await shown.evaluate<axe.Result[]>(
-      "axe.run({ preload: false, resultTypes: ['violations'] }).then((all) => all.violations)",
-    );
-    expect
-      .soft(
-        found.map(({ id, nodes }) => `${id}: ${nodes[0]?.html} ${nodes[0]?.failureSummary}`),
-        file,
-      )
-      .toEqual([]);
-  }
-}
+const inspect = (name: string, shown = page, isWhole = true) => inspectPage(name, shown, isWhole);
 
 it("says that all is well, with a square for each node", async () => {
   await sees(page.locator(".verdict"), /All well\.\s+63 nodes, 0 in progress/);
@@ -272,10 +235,10 @@ it("drains a node after showing the dry run, and follows the drain live", async 
 
   await button("Drain Nodes").click();
   await card("Nodes").getByRole("link", { name: DRAINED }).click();
-  await sees(card("In progress"), "draining, 3 left");
+  await sees(card("In progress"), /draining, 3 left.*until the drain's deadline/s);
   stack.cluster.nomad.stopJob("report");
   await sees(card("Timeline"), "empty: every allocation has stopped");
-  await sees(card("In progress"), /empty.*1 h 5\d min/s);
+  await sees(card("In progress"), /empty.*1 h 5\d min.*until the cordon ends/s);
   await sees(page.locator("h1"), "ineligible");
   expect(stack.cluster.running(DRAINED)).toEqual([]);
   await inspect("node");
