@@ -144,7 +144,8 @@ it("lists services with faults first, and shows markup in names and logs as text
       .getByRole("row")
       .filter({ has: page.getByRole("link", { name: job }) })
       .locator("[data-label=Drain] .badge");
-  expect(await drainOf("checkout").getAttribute("class")).toBe("badge idle");
+  // Between two crashes it has a replica that a drain would restart.
+  await expect.poll(() => drainOf("checkout").getAttribute("class")).toBe("badge idle");
   expect(await drainOf("web").getAttribute("class")).toBe("badge ok");
   await inspect("services");
   await inspectCharts();

@@ -1,8 +1,8 @@
 import type { DynamoDBDocumentClient } from "@aws-sdk/lib-dynamodb";
-import { encode } from "../../contracts/stored/codec.ts";
-import { CODES, JobLine, jobPartition, TABLE } from "../../contracts/stored/table.ts";
-import { redact } from "../../contracts/util/text.ts";
-import { createJournalWriter, type JournalOptions } from "./records.ts";
+import { createJournalWriter, type JournalOptions } from "../../../core/clients/aws/records.ts";
+import { encode } from "../../../core/contracts/stored/codec.ts";
+import { CODES, JobLine, jobPartition, TABLE } from "../../../core/contracts/stored/table.ts";
+import { redact } from "../../../core/contracts/util/text.ts";
 
 /** Writes the journals of jobs, which `drover outcomes` and a job's page show. */
 export function createJobJournal(
