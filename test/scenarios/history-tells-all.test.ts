@@ -166,7 +166,7 @@ it("a roll that is stopped in its trial says beforehand what restarts, and after
   expect([stateOf(roll), stateOf(await runOf("stop"))]).toEqual(["stopped", "done"]);
   expect((await readRunNodes(table, roll)).find(({ nodeId }) => nodeId === first)).toMatchObject({
     stage: "released",
-    detail: expect.stringMatching(/so the instance stays$/),
+    detail: expect.stringMatching(/so the instance stays; restarted: web/),
   });
 });
 
