@@ -122,6 +122,11 @@ export const DEFAULT_LOCAL_CONFIG: LocalConfig = LocalConfig.parse({
 /** The same with a site, which needs the models: real servers would have to reach its machines. */
 export const SAMPLE_CONFIG: LocalConfig = {
   ...DEFAULT_LOCAL_CONFIG,
+  // `drover local` waits for the first joins.
+  groups: DEFAULT_LOCAL_CONFIG.groups.map((each) => ({
+    ...each,
+    join: { ...each.join, pollSeconds: 1 },
+  })),
   site: LocalSite.parse({ name: "berlin" }),
 };
 
