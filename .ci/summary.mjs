@@ -13,7 +13,7 @@ const histories = [...new Set(names)].map((suite) => {
 const latest = histories.flatMap((attempts) => attempts.slice(-1));
 
 for (const attempt of latest) repeatFailures(attempt);
-printMachineSteps();
+for (const story of ["machines", "replacements", "outages", "setup-script"]) printSteps(story);
 printSlowestQuickFiles();
 console.log(`\nThe logs are in ${dirname(folder)}, in a folder for each run.`);
 for (const attempt of latest) {
@@ -43,9 +43,10 @@ function repeatFailures({ report, status }) {
   }
 }
 
-function printMachineSteps() {
-  const steps = attemptIn(folder, "machines").report?.testResults[0]?.assertionResults ?? [];
-  if (steps.length > 0) console.log("\nThe steps on the machines:");
+/** @param {string} story */
+function printSteps(story) {
+  const steps = attemptIn(folder, story).report?.testResults[0]?.assertionResults ?? [];
+  if (steps.length > 0) console.log(`\nThe steps of ${story}:`);
   for (const { duration, ancestorTitles, title } of steps) {
     const time = duration === undefined ? "not run" : `${Math.round(duration / 1_000)} s`;
     console.log(`${time.padStart(7)}  ${[...ancestorTitles, title].join(" > ")}`);

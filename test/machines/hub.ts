@@ -39,6 +39,8 @@ import { CONFIG_FILE, FOLDER, HUB, IS_SITE, STORY } from "./settings.ts";
 
 const config = readConfigFile(CONFIG_FILE);
 const { name, account, region } = config;
+/** `replacements` upgrades its cluster. `machines` stays on the old versions, and the other stories have the new ones. */
+const AGE_AT_START = ["machines", "replacements"].includes(STORY) ? "old" : "new";
 const aws = new AwsModel({
   account,
   region,
@@ -227,9 +229,7 @@ function createGroups(isWanted = (_group: string) => true): void {
     tags: Object.fromEntries(
       Tags.filter((tag) => tag.PropagateAtLaunch).map(({ Key, Value }) => [
         Key,
-        Key === VERSIONS_TAG
-          ? formatVersionsTag(versionsUnderTest(STORY === "machines" ? "old" : "new"))
-          : Value,
+        Key === VERSIONS_TAG ? formatVersionsTag(versionsUnderTest(AGE_AT_START)) : Value,
       ]),
     ),
     get privateIpAddress() {

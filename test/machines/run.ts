@@ -18,10 +18,17 @@ const USAGE = `npm run test:machines -- [COMMAND]
   deploy               synthesizes again: machines that are launched later get the new files
   disk                 only builds the hosts' disk
 
-With MACHINES_STORY=site, all of these are about a smaller cluster with a site outside AWS. With
-MACHINES_STORY=shop, they are about one that runs a shop, and with MACHINES_STORY=database about one with
-that shop's database on a kept volume. MACHINES_STORY=tutorial has the tutorial's cluster, and
-MACHINES_STORY=rebuild one that is destroyed and rebuilt.`;
+MACHINES_STORY chooses the story, which has a cluster of its own:
+
+  machines             the default: configuration, restarts, logs, charts and an application
+  replacements         a lost zone, upgrades, drills and healing
+  outages              a partition, lost and stopped servers, and reboots
+  setup-script         rolls to a failing setup script
+  site                 a smaller cluster with a site outside AWS
+  shop                 a shop
+  database             that shop's database on a kept volume
+  tutorial             the tutorial's cluster
+  rebuild              a cluster that is destroyed and rebuilt`;
 
 const OPERATOR = join(import.meta.dirname, "operator.ts");
 const HUB_PID = join(FOLDER, "pid");

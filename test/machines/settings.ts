@@ -2,11 +2,15 @@ import { readFileSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { LOGS, REPOSITORY } from "../e2e/machinery/processes.ts";
 
-/** Each of these stories has a cluster of its own. */
+/** These stories share cluster.yaml and story.ts. */
+const MAIN_STORIES = ["machines", "replacements", "outages", "setup-script"];
+
+/** Each story has a cluster of its own. */
 export const STORY =
-  (["site", "shop", "database", "tutorial", "rebuild"] as const).find(
+  [...MAIN_STORIES, "site", "shop", "database", "tutorial", "rebuild"].find(
     (name) => name === process.env.MACHINES_STORY,
   ) ?? "machines";
+export const IS_MAIN_STORY = MAIN_STORIES.includes(STORY);
 export const IS_SITE = STORY === "site";
 
 /** Holds everything of one running cluster. It must not lie on an overlay, such as the root of a container. */
@@ -19,7 +23,7 @@ export const ASSEMBLY = join(FOLDER, "cdk.out");
 export const MACHINE_LOGS = join(LOGS, STORY);
 export const CONFIG_FILE = join(
   import.meta.dirname,
-  STORY === "machines" ? "cluster.yaml" : `${STORY}.yaml`,
+  IS_MAIN_STORY ? "cluster.yaml" : `${STORY}.yaml`,
 );
 export const HOST_SCRIPT = join(import.meta.dirname, "hosts/host.sh");
 
