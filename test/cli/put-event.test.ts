@@ -1,8 +1,8 @@
-import { mkdtempSync, writeFileSync } from "node:fs";
+import { mkdtempSync, readFileSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from "vitest";
-import { describeExpiredEvent, setField } from "../../cli/commands/put-event.ts";
+import { describeExpiredEvent, putEventCommand, setField } from "../../cli/commands/put-event.ts";
 import { type EventMessage, parseMessage } from "../../core/contracts/events/messages.ts";
 import type { BusEvent } from "../../local/aws/event-bridge.ts";
 import { type CliWorld, startCliWorld } from "../helpers/cli.ts";
@@ -41,6 +41,14 @@ describe("an event about a node outside Auto Scaling", () => {
     return path;
   }
 
+  function help() {
+    const parts = [];
+    putEventCommand()
+      .configureOutput({ writeOut: (part) => parts.push(part) })
+      .outputHelp();
+    return parts.join("");
+  }
+
   it("is put as it is, and means to a function what it says", async () => {
     const { code, stdout } = await putEvent(SAMPLE, "--set", "detail.nodeId=frankfurt-8");
     expect(stdout).toMatch(/^put Node Announced on drover-test \(event /);
@@ -50,6 +58,19 @@ describe("an event about a node outside Auto Scaling", () => {
       kind: "node-announcement",
       event: { source: "drover.node", detail: { nodeId: "frankfurt-8", lifeCycle: "hybrid" } },
     });
+  });
+
+  it.each([
+    ["the help", help],
+    ["the manual", () => readFileSync("docs/reference/events.md", "utf8")],
+  ])("every example in %s is put as printed", async (_, read) => {
+    const text = read().replaceAll("\\\n", "");
+    const examples = text.match(/(?<=^ *drover put-event ).*/gm);
+    expect(examples).toContainEqual(expect.stringContaining("node-announcement"));
+    for (const example of examples) {
+      expect(await putEvent(...example.split(/ +/)), example).toMatchObject({ code: 0 });
+    }
+    expect(onBus).toHaveLength(examples.length);
   });
 
   it("keeps its time, unless that is too long ago", async () => {
