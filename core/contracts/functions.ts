@@ -14,8 +14,11 @@ interface FunctionEntry {
    * timeout and a large disk.
    */
   readonly load: "storm" | "light" | "batched" | "snapshots";
-  /** The function reads every node in one invocation, so its default memory follows the size of the cluster. */
-  readonly readsAllNodes: boolean;
+  /**
+   * How its default memory follows the size of the cluster: see `npm run bench -- size`. A function that reads every node
+   * runs out of processor time first, which Lambda allots in proportion to memory.
+   */
+  readonly megabytesPerNode: number;
   /** A function that calls nothing in the VPC runs outside it, where it needs no NAT gateway. */
   readonly isInVpc: boolean;
   /** The repository's files and folders that the function reads. They keep their paths in its working directory. */
@@ -30,7 +33,7 @@ export const FUNCTIONS = {
     everyMinutes: null,
     hintsTo: ["drain-client", "join-client"],
     load: "storm",
-    readsAllNodes: false,
+    megabytesPerNode: 0.25,
     isInVpc: true,
     files: [],
   },
@@ -40,7 +43,7 @@ export const FUNCTIONS = {
     everyMinutes: null,
     hintsTo: ["drain-client"],
     load: "storm",
-    readsAllNodes: false,
+    megabytesPerNode: 0,
     isInVpc: true,
     files: [],
   },
@@ -50,7 +53,7 @@ export const FUNCTIONS = {
     everyMinutes: null,
     hintsTo: [],
     load: "storm",
-    readsAllNodes: false,
+    megabytesPerNode: 0,
     isInVpc: true,
     files: [],
   },
@@ -60,7 +63,7 @@ export const FUNCTIONS = {
     everyMinutes: null,
     hintsTo: ["drain-client"],
     load: "light",
-    readsAllNodes: false,
+    megabytesPerNode: 0,
     isInVpc: true,
     files: [],
   },
@@ -70,7 +73,7 @@ export const FUNCTIONS = {
     everyMinutes: 1,
     hintsTo: ALL_FLOWS,
     load: "light",
-    readsAllNodes: true,
+    megabytesPerNode: 5,
     isInVpc: true,
     files: [],
   },
@@ -80,7 +83,7 @@ export const FUNCTIONS = {
     everyMinutes: 1,
     hintsTo: ["drain-client"],
     load: "light",
-    readsAllNodes: true,
+    megabytesPerNode: 5,
     isInVpc: true,
     files: [],
   },
@@ -90,7 +93,7 @@ export const FUNCTIONS = {
     everyMinutes: 5,
     hintsTo: [],
     load: "light",
-    readsAllNodes: false,
+    megabytesPerNode: 0,
     isInVpc: true,
     files: [],
   },
@@ -100,7 +103,7 @@ export const FUNCTIONS = {
     everyMinutes: 5,
     hintsTo: ["drain-client", "heal-node", "drain-server"],
     load: "light",
-    readsAllNodes: true,
+    megabytesPerNode: 5,
     isInVpc: true,
     files: [],
   },
@@ -110,7 +113,7 @@ export const FUNCTIONS = {
     everyMinutes: null,
     hintsTo: [],
     load: "batched",
-    readsAllNodes: false,
+    megabytesPerNode: 0,
     isInVpc: false,
     files: [],
   },
@@ -120,7 +123,7 @@ export const FUNCTIONS = {
     everyMinutes: 1,
     hintsTo: [],
     load: "light",
-    readsAllNodes: true,
+    megabytesPerNode: 5,
     isInVpc: true,
     files: [],
   },
@@ -130,7 +133,7 @@ export const FUNCTIONS = {
     everyMinutes: null,
     hintsTo: ["snapshot-servers"],
     load: "light",
-    readsAllNodes: false,
+    megabytesPerNode: 0,
     isInVpc: true,
     files: [],
   },
@@ -140,7 +143,7 @@ export const FUNCTIONS = {
     everyMinutes: 1,
     hintsTo: SERVER_FLOWS,
     load: "light",
-    readsAllNodes: false,
+    megabytesPerNode: 0,
     isInVpc: true,
     files: [],
   },
@@ -150,7 +153,7 @@ export const FUNCTIONS = {
     everyMinutes: 1,
     hintsTo: [],
     load: "snapshots",
-    readsAllNodes: false,
+    megabytesPerNode: 0,
     isInVpc: true,
     files: ["infra/policies"],
   },
@@ -160,7 +163,7 @@ export const FUNCTIONS = {
     everyMinutes: 15,
     hintsTo: [],
     load: "snapshots",
-    readsAllNodes: false,
+    megabytesPerNode: 0,
     isInVpc: true,
     files: [],
   },
@@ -170,7 +173,7 @@ export const FUNCTIONS = {
     everyMinutes: 1,
     hintsTo: [],
     load: "light",
-    readsAllNodes: false,
+    megabytesPerNode: 0,
     isInVpc: true,
     files: ["jobs"],
   },

@@ -17,6 +17,15 @@ it("an app reads a number as the functions' memory, and a large cluster still ge
   expect(deployedMemory(config)).toBeUndefined();
 });
 
+it.each([
+  [2_048, 512],
+  [2_501, 626],
+])("with %i nodes, drain-client gets %i MB", (maxSize, megabytes) => {
+  const config = largeCluster();
+  config.cluster.pools[0].maxSize = maxSize;
+  expect(memoryOf("drain-client", config)).toBe(megabytes);
+});
+
 it("an app can assign the memory", () => {
   const config = largeCluster();
   config.functions.memoryMegabytes *= 4;
