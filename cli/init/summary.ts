@@ -47,7 +47,7 @@ export async function printSummary(
       [],
     "restart a service with one replica when it drains that node, unless the job deploys with a canary":
       [],
-    "take EBS snapshots of an instance with local data before it ends": [],
+    "keep the disks of an ended instance with local data in Recycle Bin for seven days": [],
     "remove the nodes of terminated instances from the cluster": [],
     "restart a dead agent": [...healing, ...(await faults(checkAgents))],
     "replace a node that stays unhealthy": [

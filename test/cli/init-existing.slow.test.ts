@@ -271,7 +271,7 @@ describe("the last lines", () => {
       "  drain a node after a Spot interruption warning, or when EC2 stops its instance",
       "  drain and replace a node for which EC2 has scheduled a retirement or maintenance, even with healing off",
       "  restart a service with one replica when it drains that node, unless the job deploys with a canary",
-      "  take EBS snapshots of an instance with local data before it ends",
+      "  keep the disks of an ended instance with local data in Recycle Bin for seven days",
       "  remove the nodes of terminated instances from the cluster",
       "  not yet restart a dead agent:",
       "      set heal.enabled: true for each group",
