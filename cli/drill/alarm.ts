@@ -19,7 +19,7 @@ const ALARM = "sweep-new-service-outage";
 export async function alarm(run: Drill): Promise<Result> {
   if ("off" in run.config.alarms) throw new UserError("the configuration turns the alarms off");
   run.showProgress("reading the alarm");
-  const cloudWatch = new CloudWatch({});
+  const cloudWatch = openClient(CloudWatch);
   const { AlarmName } = await readQuietAlarm(run, cloudWatch);
   const topic = deliveryOf(run.config)?.topicArn;
   await run.confirm(

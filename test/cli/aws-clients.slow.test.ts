@@ -53,8 +53,13 @@ function profile(lines?: string, Expiration?: Date) {
 const ROLE = "role_arn = arn:aws:iam::123456789012:role/work\nsource_profile = base";
 
 it("one function opens all clients, and one fetches", () => {
+  const ways = [
+    /new \w*Client\(|\bfetch\(|openAwsClient/,
+    // The SDK's aggregated clients, such as CloudWatch, have no suffix.
+    /import \{[^}]*\b(\w+)(?<!Command)\b[^}]*\} from "@aws-sdk\/client-.*new \1\(/s,
+  ];
   const files = globSync("{cli,views,console/server}/**/*.ts").filter((file) =>
-    /new \w*Client\(|\bfetch\(|openAwsClient/.test(readFileSync(file, "utf8")),
+    ways.some((way) => way.test(readFileSync(file, "utf8"))),
   );
   expect(files.sort()).toEqual(["views/sources/aws.ts", "views/sources/proxy.ts"]);
 });
