@@ -81,7 +81,7 @@ function printAttempts(attempts) {
 function printRow([suite, run, commit, duration, processor, result]) {
   const times = `${duration.padStart(9)}${processor.padStart(11)}`;
   console.log(
-    `${suite.padEnd(12)}${run.padEnd(22)}${commit.padEnd(15)}${times}  ${result}`.trimEnd(),
+    `${suite.padEnd(14)}${run.padEnd(22)}${commit.padEnd(15)}${times}  ${result}`.trimEnd(),
   );
 }
 
