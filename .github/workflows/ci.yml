@@ -41,7 +41,7 @@ jobs:
       image: node:24-bookworm
       # The test hosts need namespaces, cgroups and loop devices.
       options: --privileged --cgroupns=host --volume /dev:/dev
-    # On two slow cores, the gate takes up to 55 minutes, and the longest suite, machines, over two hours.
+    # On two slow cores, the gate takes up to 55 minutes, and the longest suite, full, about an hour and a half.
     timeout-minutes: ${{ matrix.suite == 'gate' && 90 || 240 }}
     steps:
       - uses: actions/checkout@v4
