@@ -56,7 +56,7 @@ export function charts() {
 
   test("the charts have a known load's numbers", async ({ annotate }) => {
     const [{ NodeID }] = await untilAll(ID, "running");
-    // By the clock, since a timer falls behind on a busy host. A rate's window is two minutes, and a scrape comes every 30 s.
+    // By the clock, since a timer falls behind on a busy host.
     const answers = [];
     const began = Date.now();
     let isLoaded = true;
@@ -66,10 +66,12 @@ export function charts() {
         answers.push(request(ID, EACH_SECOND[answers.length % 10]));
       }
     })();
-    await pause(155_000);
+    // A rate's window is two minutes, a scrape comes every 30 s, and the last step ends up to 30 s ago.
+    await pause(185_000);
     const { series } = await metrics().finally(() => (isLoaded = false));
     await load;
-    const statuses = (await Promise.all(answers)).map(({ text }) => text.slice(0, 3));
+    const sent = await Promise.all(answers);
+    const statuses = sent.map(({ text }) => text.slice(0, 3));
     expect(new Set(statuses)).toEqual(new Set(["200", "500"]));
 
     const latest = Object.fromEntries(
@@ -88,9 +90,10 @@ export function charts() {
     // The middle of the slowest tenth, in the bucket from 300 to 600 ms.
     expectBetween(latest.latencyP95Ms, 430, 490);
 
-    // All requests so far lie in the last step of a day. Prometheus can be off by one scrape, which has a fifth of them.
-    const day = (await metrics("day")).series;
-    expectBetween((day.requestsPerSecond.at(-1) * 600) / answers.length, 0.8, 1.2);
+    // All requests until its end lie in the last step of a day. Prometheus can be off by one scrape, which has a fifth of them.
+    const { series: day, times } = await metrics("day");
+    const inStep = sent.filter(({ at }) => at <= new Date(times.at(-1)));
+    expectBetween((day.requestsPerSecond.at(-1) * 600) / inStep.length, 0.8, 1.2);
     expectBetween(day.errorPercent.at(-1), 9, 11);
     expect(day.memoryReservedMb.at(-1)).toBe(256);
   });
