@@ -51,7 +51,7 @@ function newRepository() {
       child.kill();
     }
     const [output, errors, [status]] = await ended;
-    const started = (output.match(/^(?!setup)\S+(?= starts$)/gm) ?? []).sort();
+    const started = (output.match(/^(?!setup )\S+(?= starts$)/gm) ?? []).sort();
     const attemptsOf = (suite) =>
       [...output.matchAll(new RegExp(`^${suite} +\\d+T\\S+ +(\\S+) .*  ([a-zA-Z]+)`, "gm"))].map(
         ([, id, verdict]) => `${id} ${verdict}`,
