@@ -38,7 +38,7 @@ jobs:
     runs-on: ubuntu-latest
     # The end-to-end tests unpack the Consul of Debian.
     container:
-      image: node:24-bookworm
+      image: node:26-bookworm
       # The test hosts need namespaces, cgroups and loop devices.
       options: --privileged --cgroupns=host --volume /dev:/dev
     # On two slow cores, the gate takes up to 55 minutes, and the longest suite, full, about an hour and a half.
@@ -50,9 +50,11 @@ jobs:
           fetch-depth: 0
       # The checkout belongs to the runner's user, and the container runs as root.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - name: Install what the tests need
-        run: apt-get update && apt-get install --yes --no-install-recommends python3-venv
       - uses: mamba-org/setup-micromamba@v2
+      - name: Install Python
+        run: |
+          micromamba create --yes --prefix /opt/python --override-channels -c conda-forge python=3.15 pip
+          echo /opt/python/bin >>"$GITHUB_PATH"
       # A suite that is named runs whole, so the nightly jobs together are `.ci/run all` and `.ci/run explore`.
       - run: .ci/run ${{ matrix.suite != 'gate' && matrix.suite || '' }}
       - name: Keep the logs

@@ -186,10 +186,9 @@ function none(error: NodeJS.ErrnoException): string[] {
   return [];
 }
 
-const CHECK = "import sys, venv, ensurepip; sys.exit(sys.version_info < (3, 11))";
+const CHECK = "import sys, venv, ensurepip; sys.exit(sys.version_info < (3, 15))";
 const NEEDS_PYTHON =
-  "This program comes from PyPI. That needs a `python3` of 3.11 or newer with venv and pip " +
-  "(Debian and Ubuntu: apt-get install python3 python3-venv).";
+  "This program comes from PyPI. That needs a `python3` of 3.15 or newer with venv and pip.";
 const NEEDS_INDEX =
   "pip could not install the packages: see above. It uses PIP_INDEX_URL and HTTPS_PROXY.";
 
