@@ -3,7 +3,7 @@
 import { existsSync } from "node:fs";
 import module from "node:module";
 
-const MIN_NODE = "24.14";
+const MIN_NODE = "26";
 
 if (process.versions.node.localeCompare(MIN_NODE, "en", { numeric: true }) < 0) {
   fail(`Node ${MIN_NODE} or newer is needed, but ${process.execPath} is ${process.version}`);

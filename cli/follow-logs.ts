@@ -80,8 +80,7 @@ export async function followLogs(http: ApiHttp, options: Options): Promise<void>
       (log) => !done.has(keyOf(log)) && !followed.get(keyOf(log))?.stream,
     );
     for (const log of waiting.splice(0, MAX_LOGS - open.length)) {
-      const state = followed.get(keyOf(log)) ?? { ...NEW };
-      followed.set(keyOf(log), state);
+      const state = followed.getOrInsert(keyOf(log), { ...NEW });
       state.heardAt = Date.now();
       state.stream = new AbortController();
       stream(log, state, state.stream).catch(ended.reject);

@@ -134,8 +134,7 @@ export class ModelIngress {
 
   #checkTargets(): void {
     for (const id of this.#cluster.consul.members.agents.keys()) {
-      const health = this.#targets.get(id) ?? new TargetHealth();
-      this.#targets.set(id, health);
+      const health = this.#targets.getOrInsertComputed(id, () => new TargetHealth());
       if (!health.record(this.#staying(id, TRAEFIK.id).length > 0)) continue;
       this.#tell(
         "load balancer",

@@ -1,5 +1,5 @@
 // npm runs this when it packs Drover, also to install it from a git URL. That npm may run on Node 20, so this is
-// plain JavaScript, and the build runs on the Node 24 among the development dependencies.
+// plain JavaScript, and the build runs on the Node 26 among the development dependencies.
 import { execFileSync } from "node:child_process";
 import { existsSync, lstatSync, mkdirSync, realpathSync, unlinkSync } from "node:fs";
 import { join, relative } from "node:path";

@@ -32,8 +32,7 @@ export const RANGES = {
 export type Range = keyof typeof RANGES;
 
 type SeriesName =
-  | keyof ReturnType<typeof resourceQueries>
-  | keyof ReturnType<typeof requestQueries>;
+  keyof ReturnType<typeof resourceQueries> | keyof ReturnType<typeof requestQueries>;
 type Values = Series["values"];
 
 /** A job's metrics over time, aggregated over its replicas. */

@@ -246,9 +246,7 @@ export function joinSourcesByNode(sources: Sources): NodeRow[] {
   const rows = new Map<string, NodeRow>();
   const row = (node: string): NodeRow => {
     const none = { group: undefined, instance: undefined, record: undefined };
-    const found = rows.get(node) ?? { node, ...none, nomad: [], consul: [] };
-    rows.set(node, found);
-    return found;
+    return rows.getOrInsert(node, { node, ...none, nomad: [], consul: [] });
   };
   for (const record of records) Object.assign(row(record.nodeId), { record, group: record.group });
   for (const instance of instances) {

@@ -30,7 +30,7 @@ export async function retryWhileLocked(
   planAndDeploy: () => Promise<void>,
 ): Promise<void> {
   const endAt = performance.now() + timeoutSeconds * 1_000;
-  for (let shown = ""; ; ) {
+  for (let shown = ""; ;) {
     try {
       return await planAndDeploy();
     } catch (error) {

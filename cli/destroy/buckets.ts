@@ -47,7 +47,7 @@ export async function deleteBucket(target: Target): Promise<void> {
   const newestRefused = new Map<string | undefined, ObjectIdentifier & { reason?: string }>();
   let refused = 0;
   let page = {};
-  for (let isTruncated = true; isTruncated; ) {
+  for (let isTruncated = true; isTruncated;) {
     const listed = await client.send(new ListObjectVersionsCommand({ ...target, ...page }));
     const { Versions = [], DeleteMarkers = [] } = listed;
     const Objects = [...Versions, ...DeleteMarkers].map(({ Key, VersionId }) => ({

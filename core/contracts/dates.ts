@@ -21,14 +21,14 @@ export const RELEASED_BY: Readonly<Record<string, string>> = {
   "EFS CSI driver 3.4.0": "2026-12-25",
 };
 
-/** When AWS ends the security patches of what Drover runs on, according to endoflife.date in August 2026. */
+/** When AWS ends the security patches of what Drover runs on, according to cfn-lint 1.65.0 for Lambda, and otherwise to endoflife.date in August 2026. */
 export const SUPPORTED_UNTIL: Readonly<Record<string, string>> = {
-  "Lambda's runtime nodejs24.x": "2028-04-30",
+  "Lambda's runtime nodejs26.x": "2029-04-30",
   "Amazon Linux 2023": "2029-06-30",
 };
 
 /** The runtime of this release's functions. */
-export const LAMBDA_RUNTIME = "nodejs24.x";
+export const LAMBDA_RUNTIME = "nodejs26.x";
 
 /** The version in infra/machines/software.sha256. No setting changes it. */
 export const CNI_PLUGINS_VERSION = "1.10.0";

@@ -1,4 +1,4 @@
-FROM public.ecr.aws/docker/library/node:24-alpine
+FROM public.ecr.aws/docker/library/node:26-alpine
 COPY server.mjs relay.mjs /app/
 USER node
 CMD ["node", "/app/server.mjs"]

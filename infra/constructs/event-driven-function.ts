@@ -86,7 +86,7 @@ export class EventDrivenFunction extends Construct {
       functionName,
       code: props.code,
       handler: "index.handler",
-      runtime: Runtime.NODEJS_24_X,
+      runtime: Runtime.NODEJS_26_X,
       architecture: Architecture.ARM_64,
       memorySize: memoryOf(name, config),
       timeout: Duration.seconds(timingsOf(name).functionTimeoutSeconds),

@@ -27,9 +27,10 @@ export class SqsModel {
 
   /** Makes a queue, or returns the one of that name. */
   createQueue(settings: QueueSettings): Queue {
-    const queue = this.#queues.get(settings.name) ?? new Queue(this.#context, settings);
-    this.#queues.set(settings.name, queue);
-    return queue;
+    return this.#queues.getOrInsertComputed(
+      settings.name,
+      () => new Queue(this.#context, settings),
+    );
   }
 
   queues(): Queue[] {

@@ -1,4 +1,4 @@
-import { generateKeyPairSync, type KeyPairKeyObjectResult, sign } from "node:crypto";
+import { generateKeyPairSync, type KeyObject, sign } from "node:crypto";
 import type { ModelClock } from "../clock.ts";
 import { Listeners } from "../listeners.ts";
 import { type GossipMember, KeyRing, TimeAndChance } from "../server-model.ts";
@@ -196,12 +196,14 @@ function newServer(number: number, gossipKey: string | undefined): ModelServer {
   };
 }
 
+type KeyPair = Record<"publicKey" | "privateKey", KeyObject>;
+
 interface RootKey {
   readonly id: string;
   readonly createdAt: Date;
   state: "active" | "inactive";
   /** Signs workload identities. Made when it is first asked for, since that takes a moment. */
-  readonly pair: () => KeyPairKeyObjectResult;
+  readonly pair: () => KeyPair;
 }
 
 /** The keys that the servers encrypt variables and sign identities with. Former ones stay. */
@@ -239,10 +241,10 @@ export class RootKeys {
 }
 
 /** Making an RSA key takes as long as a whole test. Models use these in turn, so that no story sees one twice. */
-const PAIRS: KeyPairKeyObjectResult[] = [];
+const PAIRS: KeyPair[] = [];
 const MAX_PAIRS = 8;
 
-function nextPair(): KeyPairKeyObjectResult {
+function nextPair(): KeyPair {
   const oldest = PAIRS.length === MAX_PAIRS ? PAIRS.shift() : undefined;
   const pair = oldest ?? generateKeyPairSync("rsa", { modulusLength: 2_048 });
   PAIRS.push(pair);

@@ -273,11 +273,7 @@ function rule(path: string, body: string): Rule {
   const limit = (name: string) =>
     seconds(new RegExp(`${name}\\s*=\\s*"?([0-9smhd]+)"?`).exec(body)?.[1]);
   // `*` may stand at the end, `+` for whole segments.
-  const source = path
-    .replace(/\*$/, "")
-    .split("+")
-    .map((part) => part.replace(/[^\w]/g, "\\$&"))
-    .join("[^/]+");
+  const source = path.replace(/\*$/, "").split("+").map(RegExp.escape).join("[^/]+");
   const hasWildcard = /[*+]/.test(path);
   return {
     pattern: new RegExp(`^${source}${path.endsWith("*") ? "" : "$"}`),

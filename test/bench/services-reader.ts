@@ -16,7 +16,7 @@ const { http, transport, close } = openApi(NOMAD, options);
 
 /** Hands each entry of a list to `take`, and keeps nothing. */
 async function list(path: string, take: (entry: { ID: string; JobID: string }) => unknown) {
-  for (let next: string | undefined = ""; next !== undefined; ) {
+  for (let next: string | undefined = ""; next !== undefined;) {
     const { body, headers } = await transport.send({
       method: "GET",
       path: `${path}?next_token=${next}`,

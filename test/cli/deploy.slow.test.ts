@@ -454,7 +454,7 @@ describe("drover deploy", () => {
   it.each([
     ["2027-01-31", /^(?!.*(was released|no security patches))/s],
     [
-      "2028-02-15",
+      "2029-02-15",
       /warning: Nomad \S+ was released.*warning: Lambda's runtime \S+ gets no security patches/s,
     ],
   ])("and init warn of old software as of %s", async (now, expected) => {
@@ -539,9 +539,9 @@ describe("the entry point", () => {
   const failure = (text: string) => ({ code: 1, stderr: expect.stringContaining(text) });
   const bin = join(REPOSITORY, "bin/drover.js");
 
-  it.each(["22.20.0", "24.9.0", "24.13.1"])("fails on Node %s", async (version) => {
+  it.each(["9.11.2", "24.21.0", "25.9.0"])("fails on Node %s", async (version) => {
     const old = `data:text/javascript,Object.defineProperty(process.versions,"node",{value:"${version}"})`;
-    await expect(start("--import", old, bin)).rejects.toMatchObject(failure("Node 24.14 or newer"));
+    await expect(start("--import", old, bin)).rejects.toMatchObject(failure("Node 26 or newer"));
   });
 
   it("fails in a package that npm has not built", async () => {

@@ -2,7 +2,7 @@ import { spawnSync } from "node:child_process";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { afterAll, describe, expect, it } from "vitest";
 import { formatTable } from "../../cli/format-table.ts";
 import { formatScreen } from "../../cli/screen.ts";
@@ -11,7 +11,7 @@ import { ID, record, startCliWorld } from "../helpers/cli.ts";
 import { drover } from "./in-process.ts";
 import { pretendTerminal } from "./terminal.ts";
 
-it.each([40, 80, 120])("a table fits %i columns, and loses no character", (columns) => {
+it.each([40, 80, 120])("a table fits %i columns, and loses no character", async (columns) => {
   pretendTerminal(columns);
   const word = fc
     .oneof({ arbitrary: fc.nat(16), weight: 20 }, fc.nat(150))
@@ -42,7 +42,7 @@ it.each([40, 80, 120])("a table fits %i columns, and loses no character", (colum
     );
     expect(letters.sort().join("")).toBe(all.flat().join("").replaceAll(" ", ""));
   });
-  fc.assert(property, { seed: 1, numRuns: 40, endOnFailure: true });
+  await fc.assert(property, { seed: 1, numRuns: 40, endOnFailure: true });
 });
 
 it("in a pipe, a table has one line for each row", () => {

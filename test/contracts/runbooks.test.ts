@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, it } from "vitest";
 import { exampleOf, fieldsOf } from "../../cli/runbooks.ts";
 import { parseMessage } from "../../core/contracts/events/messages.ts";
@@ -28,11 +28,11 @@ describe.each(table)("the runbook %s", (name, runbook) => {
     for (const { field, text } of fieldsOf(runbook)) expect(text, field).toMatch(/^[A-Z`].*\.$/);
   });
 
-  it("refuses any other field, and any other type of a field", () => {
+  it("refuses any other field, and any other type of a field", async () => {
     const others = fc
       .string({ minLength: 1 })
       .filter((field) => !(field in detailOf(runbook).shape));
-    fc.assert(
+    await fc.assert(
       fc.property(others, fc.jsonValue(), (field, value) => {
         const detail = Object.defineProperty({ ...example }, field, { value, enumerable: true });
         expect(parseRunbookRequest(name, detail)).toEqual({
@@ -45,7 +45,7 @@ describe.each(table)("the runbook %s", (name, runbook) => {
       fc.constant(null),
       fc.dictionary(fc.string(), fc.string()),
     );
-    fc.assert(
+    await fc.assert(
       fc.property(fc.constantFrom(...Object.keys(example)), wrongValues, (field, value) => {
         const { wrong } = {
           wrong: undefined,
@@ -56,8 +56,8 @@ describe.each(table)("the runbook %s", (name, runbook) => {
     );
   });
 
-  it("never fails on what somebody sends, whatever it is", () => {
-    fc.assert(
+  it("never fails on what somebody sends, whatever it is", async () => {
+    await fc.assert(
       fc.property(fc.jsonValue(), (detail) => {
         expect(parseRunbookRequest(name, detail)).toHaveProperty("wrong");
       }),
@@ -65,10 +65,10 @@ describe.each(table)("the runbook %s", (name, runbook) => {
   });
 });
 
-it("an event with any detail reaches run-runbook, which can then say what is wrong", () => {
+it("an event with any detail reaches run-runbook, which can then say what is wrong", async () => {
   const envelope = { id: "e", account: "111111111111", region: "eu-central-1" };
   const time = "2026-01-01T00:00:00Z";
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.string({ minLength: 1 }),
       fc.dictionary(fc.string(), fc.jsonValue()),

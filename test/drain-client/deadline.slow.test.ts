@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, it } from "vitest";
 import type { Allocation } from "../../core/cluster/ports/cluster.ts";
 import { DrainPolicy } from "../../core/contracts/config/index.ts";
@@ -151,29 +151,24 @@ const TICK_SECONDS = 1;
 it("completes the hook within one look of the last task's stop", async () => {
   const stop = fc.integer({ min: 0, max: 25_000 }).map((milliseconds) => milliseconds / 1_000);
   await fc.assert(
-    fc.asyncProperty(
-      stop,
-      stop,
-      fc.integer({ min: 1, max: 5 }),
-      async (web, agent, pollSeconds) => {
-        const scenario = await Scenario.atWork(
-          { drain: { pollSeconds } },
-          { id: "web", count: 3, killTimeoutSeconds: 30, stopTakesSeconds: web },
-          {
-            id: "agent",
-            type: "system",
-            killTimeoutSeconds: 30,
-            stopTakesSeconds: agent,
-          },
-        );
-        scenario.scaleIn();
-        await scenario.finished();
-        const [completion] = scenario.witness.completions;
-        const tail = secondsBetween(scenario.lastStopAt(), completion?.at);
-        expect(tail).toBeGreaterThanOrEqual(0);
-        expect(tail).toBeLessThanOrEqual(pollSeconds + TICK_SECONDS);
-      },
-    ),
+    fc.property(stop, stop, fc.integer({ min: 1, max: 5 }), async (web, agent, pollSeconds) => {
+      const scenario = await Scenario.atWork(
+        { drain: { pollSeconds } },
+        { id: "web", count: 3, killTimeoutSeconds: 30, stopTakesSeconds: web },
+        {
+          id: "agent",
+          type: "system",
+          killTimeoutSeconds: 30,
+          stopTakesSeconds: agent,
+        },
+      );
+      scenario.scaleIn();
+      await scenario.finished();
+      const [completion] = scenario.witness.completions;
+      const tail = secondsBetween(scenario.lastStopAt(), completion?.at);
+      expect(tail).toBeGreaterThanOrEqual(0);
+      expect(tail).toBeLessThanOrEqual(pollSeconds + TICK_SECONDS);
+    }),
     PROPERTY,
   );
 });
@@ -203,9 +198,9 @@ describe("when Nomad's drain ends", () => {
     expect(drainEndsAt(in_(deadline), now, policy, stopSeconds.map(stopsIn))).toEqual(in_(end));
   });
 
-  it("leaves the slowest task its time, and is never after the deadline", () => {
+  it("leaves the slowest task its time, and is never after the deadline", async () => {
     const seconds = fc.integer({ min: 0, max: 200_000 });
-    fc.assert(
+    await fc.assert(
       fc.property(seconds, seconds, (left, stop) => {
         const end = drainEndsAt(in_(left), now, policy, [stopsIn(stop)]).getTime();
         expect(end).toBeLessThanOrEqual(in_(left).getTime());
@@ -226,8 +221,8 @@ describe("Nomad's Deadline", () => {
     expect(deadlineNanoseconds(in_(left), now)).toBe(deadline);
   });
 
-  it("is a whole number that a JavaScript number holds exactly", () => {
-    fc.assert(
+  it("is a whole number that a JavaScript number holds exactly", async () => {
+    await fc.assert(
       fc.property(fc.integer({ min: -10_000, max: 172_800_000 }), (milliseconds) => {
         const deadline = deadlineNanoseconds(new Date(now.getTime() + milliseconds), now);
         expect(Number.isSafeInteger(deadline)).toBe(true);

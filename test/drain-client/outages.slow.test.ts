@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, it } from "vitest";
 import type { Ports } from "../../core/cluster/ports/index.ts";
 import { METRICS, type MetricName } from "../../core/contracts/names.ts";
@@ -325,7 +325,7 @@ const withSlowTasks = (seed = 1) =>
 
 it("a node that somebody purges while it lives is waited for, and drained when it is back", async () => {
   await fc.assert(
-    fc.asyncProperty(
+    fc.property(
       fc.integer({ min: 1, max: 1_000 }),
       fc.integer({ min: 0, max: 60 }),
       async (seed, after) => {

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, it } from "vitest";
 import type { MaintenanceWindow } from "../../core/contracts/config/groups.ts";
 import { beginsAt } from "../../core/contracts/config/windows.ts";
@@ -29,7 +29,7 @@ describe("when work may begin", () => {
     expect(beginsAt(windows, hour(now), hour(latest))).toEqual(hour(begin));
   });
 
-  it("is never before now, nor after the latest time unless that has passed", () => {
+  it("is never before now, nor after the latest time unless that has passed", async () => {
     const time = fc
       .tuple(fc.integer({ min: 0, max: 23 }), fc.integer({ min: 0, max: 59 }))
       .map((parts) => parts.map((part) => String(part).padStart(2, "0")).join(":"));
@@ -38,7 +38,7 @@ describe("when work may begin", () => {
       from: time,
       to: time,
     });
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.array(window, { maxLength: 3 }),
         fc.integer({ min: -100_000, max: 1_000_000 }),

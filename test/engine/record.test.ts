@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, it } from "vitest";
 import { GroupName, NodeId, NomadNodeId, TickId } from "../../core/contracts/ids.ts";
 import type { FlowName } from "../../core/contracts/names.ts";
@@ -104,9 +104,9 @@ describe("an intent", () => {
     );
   });
 
-  it("never postpones the record's deadline, in any order of events", () => {
+  it("never postpones the record's deadline, in any order of events", async () => {
     const seconds = fc.integer({ min: 0, max: 59 });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(fc.tuple(fc.string(), seconds), { minLength: 1 }), (events) => {
         let record: NodeRecord | undefined;
         for (const [token, second] of events) {

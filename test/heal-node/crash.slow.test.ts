@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, it } from "vitest";
 import type { Budget, Ports } from "../../core/cluster/ports/index.ts";
 import { METRICS } from "../../core/contracts/names.ts";
@@ -28,7 +28,7 @@ it("restarts agents once, whatever single call the function dies after", () =>
 it("replaces a node once, although the function crashes twice before the replacement is requested", async () => {
   const call = fc.integer({ min: 1, max: await callsUntilReplaced() });
   await fc.assert(
-    fc.asyncProperty(call, call, async (...calls) => {
+    fc.property(call, call, async (...calls) => {
       const world = worldWith(new Crashes(...calls), false);
       const others = world.instances.slice(1);
       await world.fallIll(world.first, "nomad");

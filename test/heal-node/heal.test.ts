@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, it } from "vitest";
 import { METRICS } from "../../core/contracts/names.ts";
 import { verdictOf } from "../../core/health/conditions.ts";
@@ -481,8 +481,8 @@ describe("the verdict", () => {
     expect(verdictOf({ ...WELL, system: "impaired" }).reach).toBeUndefined();
   });
 
-  it("never takes what could not be read for bad news", () => {
-    fc.assert(
+  it("never takes what could not be read for bad news", async () => {
+    await fc.assert(
       fc.property(
         AnySigns,
         fc.constantFrom(...(Object.keys(WELL) as (keyof Signs)[])),
@@ -499,16 +499,16 @@ describe("the verdict", () => {
     );
   });
 
-  it("has nothing restarted on a machine that Systems Manager does not reach", () => {
-    fc.assert(
+  it("has nothing restarted on a machine that Systems Manager does not reach", async () => {
+    await fc.assert(
       fc.property(AnySigns, (signs) => {
         if (verdictOf(signs).isRestartable) expect(signs.ssm).toBe("online");
       }),
     );
   });
 
-  it("calls a node well only when every source was read and none is bad", () => {
-    fc.assert(
+  it("calls a node well only when every source was read and none is bad", async () => {
+    await fc.assert(
       fc.property(AnySigns, (signs) => {
         if (verdictOf(signs).weight !== "well") return;
         expect(Object.values(signs)).not.toContain("unknown");

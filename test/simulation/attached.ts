@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { KEEP_INSTANCE_META_KEY } from "../../core/contracts/names.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { coverageOf } from "../helpers/attached.ts";

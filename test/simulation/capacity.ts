@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { NodeItem } from "../../core/contracts/stored/node-item.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
 import type { JobInput } from "../../local/nomad/job.ts";

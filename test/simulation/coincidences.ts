@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { plusSeconds } from "../../local/clock.ts";
 import type { JobInput } from "../../local/nomad/job.ts";
 import { failReads } from "./faults.ts";

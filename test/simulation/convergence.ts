@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { Hint } from "../../core/contracts/events/messages.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
 import type { Failure } from "../../local/machines/world.ts";

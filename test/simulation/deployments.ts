@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { terminal } from "../../local/nomad/state.ts";
 import type { Happening } from "./operations.ts";

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { FLOW_NAMES } from "../../core/contracts/names.ts";
 import { PortError } from "../../core/engine/ports/index.ts";
 import { plusSeconds } from "../../local/clock.ts";

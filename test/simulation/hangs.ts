@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { Hang } from "../../local/machines/machines.ts";
 import type { JobInput } from "../../local/nomad/job.ts";
 import type { Happening } from "./operations.ts";

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { DRAIN_META_KEY } from "../../core/contracts/names.ts";
 import type { JobInput, ModelJob } from "../../local/nomad/job.ts";
 import { type Happening, interruptSpot } from "./operations.ts";

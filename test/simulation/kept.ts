@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { addSeconds } from "../../core/contracts/util/time.ts";
 import { HANDOVER_SECONDS, KeptCluster } from "../helpers/kept-cluster.ts";
 
@@ -102,8 +102,9 @@ const STORY = fc.record({
   ),
 });
 
-export function simulateKept(seed: number) {
-  return playKept(fc.sample(STORY, { seed, numRuns: 1, unbiased: true })[0]);
+export async function simulateKept(seed: number) {
+  const [story] = await fc.sample(STORY, { seed, numRuns: 1, plugins: [fc.unbiased()] });
+  return playKept(story);
 }
 
 /** @param prepare changes the cluster before the story begins. */

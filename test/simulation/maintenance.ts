@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { NodeAction } from "../../core/contracts/config/groups.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { plusSeconds } from "../../local/clock.ts";

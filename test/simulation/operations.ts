@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { HINTS_FOR } from "../../core/contracts/events/messages.ts";
 import { replayEntry } from "../../core/contracts/events/replay.ts";
 import { FLOW_NAMES, type FlowName } from "../../core/contracts/names.ts";

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { parse, stringify } from "yaml";
 import type { RunDetail } from "../../core/contracts/events/outcomes.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
@@ -86,9 +86,10 @@ const POOL = fc.record({
   hasSibling: fc.boolean(),
 });
 
-export function simulateRoll(seed: number) {
-  const draw = (what) => fc.sample(what, { seed, numRuns: 1, unbiased: true })[0];
-  return playRoll({ ...draw(STORY), ...draw(POOL) });
+export async function simulateRoll(seed: number) {
+  const draw = (what) => fc.sample(what, { seed, numRuns: 1, plugins: [fc.unbiased()] });
+  const [[story], [pool]] = [await draw(STORY), await draw(POOL)];
+  return playRoll({ ...story, ...pool });
 }
 
 /** @param prepare changes the cluster before the story begins. */

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { PortError } from "../../core/engine/ports/index.ts";
 import { delayReads } from "../../local/aws/late-reads.ts";
 import { SECRET } from "../helpers/rotating.ts";
@@ -111,7 +111,11 @@ export async function simulateRotation(
   tamper?: (world: RotatingFleet) => unknown,
   lagSeconds?: number,
 ) {
-  const [{ faults, ...setting }] = fc.sample(Story, { seed, numRuns: 1, unbiased: true });
+  const [{ faults, ...setting }] = await fc.sample(Story, {
+    seed,
+    numRuns: 1,
+    plugins: [fc.unbiased()],
+  });
   const world = new RotatingFleet({ ...setting, settings: { everySeconds: EVERY_SECONDS } });
   tamper?.(world);
   const { clock, thing } = world;

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { NodeAction } from "../../core/contracts/config/groups.ts";
 import { ask } from "../helpers/runbooks.ts";
 import { GROUP } from "../helpers/scenario.ts";

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { METRICS } from "../../core/contracts/names.ts";
 import { PRODUCTS } from "../../core/contracts/stored/snapshots.ts";
 import { addSeconds } from "../../core/contracts/util/time.ts";
@@ -123,7 +123,7 @@ const story = fc.record({
  * @returns the invariants that are broken, and what happened, with Drover's journal.
  */
 export async function simulateServers(seed: number, sabotage?: (world: Servers) => void) {
-  const [drawn] = fc.sample(story, { seed, numRuns: 1, unbiased: true });
+  const [drawn] = await fc.sample(story, { seed, numRuns: 1, plugins: [fc.unbiased()] });
   if (!drawn) throw new Error(`seed ${seed} has no story`);
   const { release, scenes, ...setting } = drawn;
   const { count, launchesFirst, terminateHooksAfterAbandon } = setting;

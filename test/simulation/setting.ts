@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { parse } from "yaml";
 import { describe } from "../../cli/init/new-cluster.ts";
 import type { SingleReplica } from "../../core/contracts/config/disruption.ts";

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { plusSeconds } from "../../local/clock.ts";
 import { decisionsOf } from "../helpers/scaling.ts";
@@ -209,7 +209,7 @@ export async function simulate(
   kind: StoryKind = "nodes",
   variant: Variant = {},
 ): Promise<Played> {
-  const [first] = fc.sample(storiesOf(seed, kind, variant), { seed, numRuns: 1 });
+  const [first] = await fc.sample(storiesOf(seed, kind, variant), { seed, numRuns: 1 });
   if (!first) throw new Error(`seed ${seed} has no story`);
   return play(first);
 }
@@ -225,13 +225,15 @@ export async function shorten(
   variant: Variant = {},
 ): Promise<Played> {
   let shortest: Played | undefined;
-  const holds = fc.asyncProperty(storiesOf(seed, kind, variant), async (each) => {
+  const holds = fc.property(storiesOf(seed, kind, variant), async (each) => {
     const played = await play(each);
     const isBroken = played.breaches.some((breach) => breach.invariant === invariant);
     if (isBroken) shortest = played;
     return !isBroken;
   });
-  await fc.check(holds, { seed, numRuns: 1, interruptAfterTimeLimit: SHORTEN_MILLISECONDS });
+  const plugins = [fc.interruptAfterTimeLimit(SHORTEN_MILLISECONDS)];
+  // Without the default plugins, a failure does not throw.
+  await fc.assert(holds, { seed, numRuns: 1, plugins, noDefaultPlugins: true });
   if (!shortest) throw new Error(`seed ${seed} does not break: ${invariant}`);
   return shortest;
 }
@@ -292,7 +294,7 @@ const LOOK_SECONDS = 60;
 async function settle(world: World, longestSeconds = LONGEST_SECONDS): Promise<void> {
   const { clock } = world;
   const latest = plusSeconds(clock.now(), longestSeconds);
-  for (let quiet = 0; quiet < QUIET_SECONDS && clock.now() < latest; ) {
+  for (let quiet = 0; quiet < QUIET_SECONDS && clock.now() < latest;) {
     await clock.advance(LOOK_SECONDS);
     quiet = unfinished(world).length > 0 ? 0 : quiet + LOOK_SECONDS;
   }

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { isHybrid } from "../../core/contracts/ids.ts";
 import { NODE_MB } from "./capacity.ts";
 import type { Happening } from "./operations.ts";

@@ -70,7 +70,7 @@ async function reportOn(
     metrics: { count: (name) => counted.add(name) },
   };
   const found = await findAgeingSoftware(
-    { ports, config, runtime: "nodejs24.x" },
+    { ports, config, runtime: "nodejs26.x" },
     faults,
     (_, read) => read(),
   );
@@ -98,8 +98,8 @@ it("each program is reported once when it gets too old, also while the alarm is 
     reported = await faults.report(false, ports, (_, call) => call());
     return subjects;
   };
-  expect(await subjectsOn("2028-02-15")).toContain("Lambda's runtime nodejs24.x");
-  expect(await subjectsOn("2028-02-15")).toEqual([]);
+  expect(await subjectsOn("2029-02-15")).toContain("Lambda's runtime nodejs26.x");
+  expect(await subjectsOn("2029-02-15")).toEqual([]);
   expect(await subjectsOn("2029-04-15")).toContain("Amazon Linux 2023");
 });
 
@@ -116,9 +116,9 @@ it("only what the deployment runs is reported", async () => {
 });
 
 it.each([
-  ["2027-10-01", /^(?!.*nodejs24)/s],
-  ["2027-12-01", /^Lambda's runtime nodejs24.x .* 2028-04-30: install a newer Drover/m],
-  ["2028-02-15", /^!Lambda's runtime/m],
+  ["2028-10-01", /^(?!.*nodejs26)/s],
+  ["2028-12-01", /^Lambda's runtime nodejs26.x .* 2029-04-30: install a newer Drover/m],
+  ["2029-02-15", /^!Lambda's runtime/m],
   ["2029-04-15", /^!Amazon Linux 2023 .* 2029-06-30/m],
 ])("the end of support is reported before it comes: %s", async (day, expected) => {
   expect((await reportOn(day)).text).toMatch(expected);

@@ -280,8 +280,7 @@ const MORE_REASONS = {
 
 /** Why an operation on a node is needed. */
 export type Reason =
-  | Extract<Events[EventKind], { readonly reason: string }>["reason"]
-  | keyof typeof MORE_REASONS;
+  Extract<Events[EventKind], { readonly reason: string }>["reason"] | keyof typeof MORE_REASONS;
 
 /** Whether each reason is forced or voluntary. */
 export const URGENCY = Object.fromEntries([

@@ -42,7 +42,7 @@ const WILDCARDS: Readonly<Record<string, string>> = { "*": ".*", "?": "." };
 function matcherOf(wanted: readonly string[]): (value: string) => boolean {
   const exact = new Set(wanted);
   if (!wanted.some((each) => /[*?\\]/.test(each))) return (value) => exact.has(value);
-  const sourceOf = (part: string) => WILDCARDS[part] ?? part.slice(-1).replace(/\W/, "\\$&");
+  const sourceOf = (part: string) => WILDCARDS[part] ?? RegExp.escape(part.slice(-1));
   const pattern = new RegExp(
     `^(${wanted.map((each) => each.replace(/\\?./g, sourceOf)).join("|")})$`,
   );

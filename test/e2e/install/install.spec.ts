@@ -33,7 +33,7 @@ afterAll(() => rm(root, { recursive: true }));
 const repository = await copyRepository(root);
 const packed = pack(repository);
 
-/** A user's shell with Node 24, without credentials. */
+/** A user's shell with Node 26, without credentials. */
 const SHELL = {
   ...harmless(process.env),
   PATH: PATH_WITH_THIS_NODE,

@@ -24,7 +24,7 @@ export const OF_NPM = {
     .join(":"),
 };
 
-/** The user's PATH with Node 24 first. */
+/** The user's PATH with Node 26 first. */
 export const PATH_WITH_THIS_NODE = `${dirname(process.execPath)}:${OF_NPM.PATH}`;
 
 const npmWith =

@@ -63,7 +63,7 @@ async function copyAsNextRelease(root: string, lastVersion: string): Promise<str
   return copy;
 }
 
-/** Packs a release with its own dependencies, and installs the tarball, with npm on Node 24. */
+/** Packs a release with its own dependencies, and installs the tarball, with npm on Node 26. */
 async function install(folder: string, source: string) {
   mkdirSync(folder);
   writeFileSync(join(folder, "package.json"), "{}");

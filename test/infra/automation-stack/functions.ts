@@ -4,7 +4,7 @@ import { Stack, Validations } from "aws-cdk-lib";
 import { Match } from "aws-cdk-lib/assertions";
 import { PolicyStatement, Role, ServicePrincipal } from "aws-cdk-lib/aws-iam";
 import { AwsSolutionsChecks } from "cdk-nag";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, expectTypeOf, it, vi } from "vitest";
 import { severityOf } from "../../../core/contracts/alarms.ts";
 import { Group } from "../../../core/contracts/config/groups.ts";
@@ -43,9 +43,9 @@ describe.each(CORE_FUNCTIONS)("the function %s", (name) => {
   const [lambda] = functions.filter(({ FunctionName }) => FunctionName === `drover-${name}`);
   const variables = lambda?.Environment.Variables;
 
-  it("runs on Node 24, ARM, as long as the timings say, and may send itself ticks", () => {
+  it("runs on Node 26, ARM, as long as the timings say, and may send itself ticks", () => {
     expect(lambda).toMatchObject({
-      Runtime: "nodejs24.x",
+      Runtime: "nodejs26.x",
       Architectures: ["arm64"],
       Timeout: TIMINGS.functionTimeoutSeconds,
       MemorySize: 512,
@@ -441,7 +441,7 @@ describe("cdk-nag", () => {
       "nomad clients",
       "(a",
       "a]",
-      ...fc.sample(anyName, { seed: 1, numRuns: 100 }),
+      ...(await fc.sample(anyName, { seed: 1, numRuns: 100 })),
     ]);
     const groups = [...names].map((name) => Group.parse({ name }));
     const { template } = await synthesize({ ...sampleConfig("attach"), groups });

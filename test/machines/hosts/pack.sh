@@ -34,6 +34,8 @@ image() { # name, configuration, the program's name and path
     # Some programs need the loader although ldd calls them static. The shell names it.
     { ldd /bin/sh && ldd "$4" || true; } 2>/dev/null | grep -oP '/.*?(?= \(0x| =>)' | sort -u |
       xargs -d '\n' cp --parents -L -t layer
+    # The loader finds libraries outside the system's folders only through its cache.
+    cp /etc/ld.so.cache layer/etc
   fi
   pack_layer "$1" "$2"
 }
