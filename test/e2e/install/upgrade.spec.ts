@@ -94,11 +94,11 @@ it("a cluster with a kept volume is upgraded, rolled back, and upgraded again", 
   expect(new Set(original.map(({ Type }) => Type.split("::")[2]))).toEqual(
     new Set(["Volume", "Table", "Topic", "Subscription", "Queue", "EventBus", "Bucket", "Key"]),
   );
-  async function switchRelease(from, to, items) {
+  async function switchRelease(from, to, items, loss?: string) {
     await sweepAs(from, table);
     await expectItemsRead(to, items);
     await expectDamageNamed(to, table);
-    await deployOver(from, to);
+    await deployOver(from, to, loss);
     // The schedule of run-runbook would only meet the stored runs by chance.
     await trigger("run-runbook");
     await sweepAs(to, table);
@@ -116,7 +116,8 @@ it("a cluster with a kept volume is upgraded, rolled back, and upgraded again", 
   const newerItems = await storeItems(table, written);
   // The first deployment of a rollback is the newer release's, with the backup of the file.
   await current.drover("deploy --yes");
-  const rolledBack = await switchRelease(current, last, newerItems);
+  const introductionKey = "Automation/IntroductionKeyC2EEBEBA";
+  const rolledBack = await switchRelease(current, last, newerItems, introductionKey);
   expect(definitionsOf(rolledBack)).toEqual(definitionsOf(created));
   expect(retainedNames(upgraded, rolledBack)).toEqual([]);
 
