@@ -95,7 +95,7 @@ async function failAll(): Promise<void> {
   expect(workers.map(({ ClientStatus }) => ClientStatus)).toEqual(["failed", "failed"]);
 }
 
-/** Runs the sweep's check as if six minutes had passed. @returns the jobs that it has logged. */
+/** Runs the sweep's check as if six minutes had passed. @returns the jobs whose retry it has journaled. */
 async function sweepLater(): Promise<string[]> {
   const now = new Date();
   const list = await createServicesReader()(api.http, { groups: config.groups, now });
@@ -105,7 +105,7 @@ async function sweepLater(): Promise<string[]> {
     nomad,
     control: { modes: async () => () => "act" },
     clock: { now: () => addSeconds(now, 360) },
-    log: { info: (_, { job }) => logged.push(job) },
+    jobJournal: { write: async (entries) => logged.push(...entries.map(({ jobId }) => jobId)) },
   };
   await retryDelayedJobs(list, outages, { config, ports }, (_, call) => call());
   return logged;
