@@ -1,6 +1,6 @@
 // `npm run generate` writes the tables of metrics and alarms anew.
 
-import { readFileSync } from "node:fs";
+import { globSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { Metric, type MetricOptions } from "aws-cdk-lib/aws-cloudwatch";
 import { expect, it } from "vitest";
@@ -49,6 +49,19 @@ const SOURCE = {
 it("every metric has one meaning", () => {
   const described = Object.values(METRIC_MEANINGS).flatMap((section) => Object.keys(section));
   expect(described.sort()).toEqual(Object.values(METRICS).sort());
+});
+
+// An alarm reads one function's metric, while the stories evaluate it on those of all functions.
+it.each(FUNCTION_NAMES)("%s has the alarms of the metrics that its own code names", (name) => {
+  const files = globSync(join(REPOSITORY, "lambdas", name, "**/*.ts"));
+  const source = files.map((file) => readFileSync(file, "utf8")).join();
+  const named = [...source.matchAll(/\bMETRICS\.(\w+)/g)].map(([, key]) => METRICS[key]);
+  const unwatched = named.filter((metric) => {
+    const watching = alarms.filter(([, alarm]) => alarm.metric === metric);
+    return watching.length > 0 && !watching.some(([, { of }]) => of.includes(name));
+  });
+  expect(files).not.toEqual([]);
+  expect(unwatched).toEqual([]);
 });
 
 it(`the metrics in ${METRICS_PAGE} are those of the code`, async () => {

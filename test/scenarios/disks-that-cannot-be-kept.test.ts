@@ -23,6 +23,7 @@ describe("while EC2 refuses the tags", () => {
     expect(mailsWith(stage, "can't be tagged")).toEqual([
       expect.stringContaining("ec2:CreateTags"),
     ]);
+    expect(stage.alarms()).toContain("repair-blocked");
 
     stage.aws.faults.heal();
     expect([await endsWithin(stage, 10), hasFiles(stage)]).toEqual([true, true]);

@@ -92,7 +92,7 @@ export const NODE_ALARMS = {
     commands: [IN_WORK, ENDED],
   },
   "repair-blocked": {
-    of: ["heal-node"],
+    of: ["heal-node", "drain-client"],
     metric: METRICS.repairBlocked,
     // It stays on from one healing of the node to the next, which waits for the tolerance again.
     withinMinutes: 15,
