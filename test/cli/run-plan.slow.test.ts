@@ -76,6 +76,22 @@ describe("the plan of a dry run", () => {
     });
   });
 
+  it("names the flag that lifts the block of a pinned job with a migrating disk", async () => {
+    const world = await Services.atWork({ policies: { disruption: { singleReplica: "auto" } } });
+    const constraints = [{ attribute: "node.unique.name", operator: "=", value: world.first }];
+    world.nomad.registerJob({ id: "queue", constraints, disk: { migrate: true } });
+    await world.clock.advance(60);
+    async function planWith(request) {
+      const id = world.askFor("Replace", { ...request, dryRun: true });
+      await world.ended(id);
+      return planIn(world, id);
+    }
+    expect((await planWith({ acceptDowntime: ["queue"] })).repairs).toEqual([
+      ["pinned", expect.stringContaining("--accept-data-loss JOB")],
+    ]);
+    expect((await planWith({ acceptDataLoss: ["queue"] })).repairs).toEqual([]);
+  });
+
   it.each([
     [
       "suspended Auto Scaling processes: Launch",
