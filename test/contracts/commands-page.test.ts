@@ -56,7 +56,7 @@ function sectionOf(command: Command): string[] {
   const sentence = prose(command.description()).replace(/^./, (first) => first.toUpperCase());
   return [
     `${command.parent === program ? "##" : "###"} ${name}`,
-    `${sentence.replace(/\.$/, "")}.`,
+    sentence.replace(/[^.…]$/, "$&."),
     `\`\`\`text\n${name} ${command.usage()}\n\`\`\``,
     ...(rows.length > 0 ? [tableOf("argument or option", rows)] : []),
     ...(names ? [`[Shared options](#shared-options): ${names}.`] : []),
@@ -83,7 +83,10 @@ function tableOf(title: string, rows: readonly string[]): string {
   return [`| ${title} | |`, "|---|---|", ...rows].join("\n");
 }
 
-/** A help text as one line of Markdown. */
+/** A help text as one line of Markdown. A code span would show a backslash, except before a table's `|`. */
 function prose(text: string): string {
-  return text.replaceAll(/\s+/g, " ").replaceAll(/[|<*]/g, "\\$&");
+  return text
+    .replaceAll(/\s+/g, " ")
+    .replaceAll(/(`[^`]*`)|[<*]/g, (match, code) => code ?? `\\${match}`)
+    .replaceAll("|", "\\|");
 }
