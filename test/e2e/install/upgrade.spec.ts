@@ -3,14 +3,12 @@ import { mkdtempSync, readFileSync, writeFileSync } from "node:fs";
 import { rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { afterAll, beforeAll, expect, it, onTestFinished } from "vitest";
+import { afterAll, beforeAll, expect, it } from "vitest";
 import { parse, stringify } from "yaml";
-import { DROVER_NOMAD_TOKEN } from "../../../local/nomad/access.ts";
-import { startCliWorld } from "../../helpers/cli.ts";
 import { lastRelease } from "../../upgrade/releases.ts";
 import { itemsOfTests } from "../../upgrade/written-items.ts";
-import { ACCOUNT } from "../machinery/processes.ts";
-import { markSoftwareCopied } from "./deployments.ts";
+import { itFollowsTheChangelog } from "./changelog.ts";
+import { createCluster, startOwnCluster } from "./first-deployment.ts";
 import { fromManual } from "./kept-volume.ts";
 import { markResources, readResources, retainedNames, statefulOf } from "./stateful-resources.ts";
 import {
@@ -86,7 +84,9 @@ it("a cluster with a kept volume is upgraded, rolled back, and upgraded again", 
   const text = JSON.stringify(written);
   expect(WRITTEN_FIELDS.filter((field) => !text.includes(`"${field}":`))).toEqual([]);
 
-  await createCluster(last, project);
+  await createCluster(last, project, (config) => {
+    config.cluster.pools.push(...parse(fromManual("pools:", last.source)).cluster.pools);
+  });
   const created = await readResources();
   const table = created.find(({ Type }) => Type === "AWS::DynamoDB::Table").physicalId;
   await markResources(created);
@@ -128,13 +128,10 @@ it("a cluster with a kept volume is upgraded, rolled back, and upgraded again", 
 it("an attached cluster is upgraded, gets the new settings, and is rolled back", async (test) => {
   const project = join(root, "attached");
   const account = await openAccount(test, project, PATH);
-  const { cluster, instance, endpoints, address } = await startOwnCluster(project);
+  const { cluster, instance, endpoints, init } = await startOwnCluster(project);
   const env = { ...account, ...endpoints };
   const [last, current] = releases.map((release) => inProject(release, project, env));
-  await last.drover(
-    `init --name shop --group clients-v1 --nomad ${address} --token-file token --yes ` +
-      `--operator arn:aws:iam::${ACCOUNT}:role/operators --alarm-email ops@example.com`,
-  );
+  await last.drover(init);
   const file = join(project, "drover.yaml");
   const backup = {
     ...parse(readFileSync(file, "utf8")),
@@ -182,31 +179,7 @@ it("an attached cluster is upgraded, gets the new settings, and is rolled back",
   expect(hooks()).toEqual(group.terminateHooks);
 });
 
+itFollowsTheChangelog(root, () => releases);
+
 const definitionsOf = (resources) =>
   Object.fromEntries(resources.map(({ id, Properties }) => [id, Properties]));
-
-async function createCluster({ drover, source }, project: string) {
-  const file = join(project, "drover.yaml");
-  await drover("init --new --name shop --alarm-email ops@example.com");
-  const config = parse(readFileSync(file, "utf8"));
-  config.cluster.pools.push(...parse(fromManual("pools:", source)).cluster.pools);
-  writeFileSync(file, stringify(config));
-  expect(await drover("deploy --yes", [1])).toContain("can't download");
-  await markSoftwareCopied(file);
-  await drover("deploy --yes");
-  // The sweep does nothing before the CA exists.
-  await trigger("issue-certificates");
-}
-
-/** The models of a team's Nomad and Auto Scaling group. @returns also the variables that lead the SDK there. */
-async function startOwnCluster(project: string) {
-  const { cluster, environment, stop } = await startCliWorld({ account: ACCOUNT });
-  onTestFinished(stop);
-  const [instance] = cluster.addGroup({ name: "clients-v1", instances: 3, hooks: [] });
-  writeFileSync(join(project, "token"), cluster.nomad.createToken(DROVER_NOMAD_TOKEN));
-  const endpoints = {
-    AWS_ENDPOINT_URL_AUTO_SCALING: environment.AWS_ENDPOINT_URL,
-    AWS_ENDPOINT_URL_EC2: environment.AWS_ENDPOINT_URL,
-  };
-  return { cluster, instance, endpoints, address: environment.NOMAD_ADDR };
-}
