@@ -1,11 +1,11 @@
 """Starts MiniStack, whose CloudFormation then also creates, changes, imports and deletes the volumes of its EC2,
 deploys a template in which only the outputs have changed, reads one from a virtual-hosted S3 URL,
-and imports a bucket by its name."""
+and imports a bucket by its name. Its Lambda answers from a copy of a function's configuration."""
 
 import re
 
 from ministack.app import main
-from ministack.services import ec2
+from ministack.services import ec2, lambda_svc
 from ministack.services.cloudformation import changesets, helpers, provisioners, stacks
 
 
@@ -64,6 +64,12 @@ def validate_with_imports(*args, validate=stacks._validation_errors):
     return [error for error in validate(*args) if error[0] not in found or error[2] != "NAME_CONFLICT_VALIDATION"]
 
 
+def describe_copy(config, describe=lambda_svc._fn_config_out):
+    """Half a second after an update, a thread removes keys from the configuration, which fails an update that is reading it."""
+    return describe(config.copy())
+
+
+lambda_svc._fn_config_out = describe_copy
 changesets._deploy_stack_async = deploy_with_imports
 stacks._validation_errors = validate_with_imports
 helpers.urlparse = parse_as_path_style
