@@ -19,13 +19,9 @@ import type { TableConnection } from "./sources/table.ts";
  * Each server's health in each product, as drain-server last stored it. Reading it needs no route to the servers.
  * @returns undefined for an attached cluster, and before the first check.
  */
-export async function readServerHealth({
-  documents,
-  table,
-}: TableConnection): Promise<ServerHealth | undefined> {
-  const { Item } = await documents.send(
-    new GetCommand({ TableName: table, Key: SERVER_HEALTH_ITEM }),
-  );
+export async function readServerHealth(db: TableConnection): Promise<ServerHealth | undefined> {
+  const command = new GetCommand({ TableName: db.table, Key: SERVER_HEALTH_ITEM });
+  const { Item } = await db.documents.send(command);
   return Item && fromStored(ServerHealth, Item);
 }
 

@@ -1,5 +1,5 @@
 import { randomBytes } from "node:crypto";
-import type { Message } from "../../core/contracts/events/messages.ts";
+import { type Message, misrouted } from "../../core/contracts/events/messages.ts";
 import { METRICS } from "../../core/contracts/names.ts";
 import { SET_UP } from "../../core/contracts/stored/first-start.ts";
 import { CODES } from "../../core/contracts/stored/table.ts";
@@ -80,11 +80,7 @@ export async function runFirstStartPass(
   starter: Starter,
 ): Promise<void> {
   if (message.kind === "test-notification") return;
-  if (message.kind !== "scheduled") {
-    throw new Error(
-      `first-start does not handle ${message.kind}: an EventBridge rule sends it to the wrong function`,
-    );
-  }
+  if (message.kind !== "scheduled") throw misrouted("first-start", message.kind);
   const work = defineOperation(starter);
   const { record } = await takeLease(work, (stored) => decide(stored, starter));
   if (record) await runPass(work, record, record.tick?.id);

@@ -3,7 +3,7 @@ import { crc32 } from "node:zlib";
 import type { Instance } from "../../core/cluster/ports/aws.ts";
 import { certificateNames, serversGroup } from "../../core/contracts/config/cluster.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
-import type { Message } from "../../core/contracts/events/messages.ts";
+import { type Message, misrouted } from "../../core/contracts/events/messages.ts";
 import type { InstanceId } from "../../core/contracts/ids.ts";
 import { METRICS } from "../../core/contracts/names.ts";
 import {
@@ -28,9 +28,7 @@ export async function issueCertificates(message: Message, issuer: Issuer): Promi
   if (message.kind === "test-notification") return;
   if (message.kind === "scheduled") return checkMachines(issuer);
   if (message.kind !== "certificate-request") {
-    throw new Error(
-      `issue-certificates does not handle ${message.kind}: an EventBridge rule sends it to the wrong function`,
-    );
+    throw misrouted("issue-certificates", message.kind);
   }
   const request = await issuer.parameters.request(message.event.detail.name);
   if (!request?.publicKey) return;

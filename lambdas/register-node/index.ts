@@ -1,13 +1,10 @@
 import { createConsul, createExternalNodes } from "../../core/clients/consul/index.ts";
-import { type Connections, composeWorker, notUsed, type Wiring } from "../runtime/compose.ts";
+import { type Connections, flowHandler, notUsed, type Wiring } from "../runtime/compose.ts";
 import { consulOptions, openVault } from "../runtime/connect.ts";
-import { queueHandler } from "../runtime/handler.ts";
 import { registerNode } from "./flow.ts";
 
 /** Registers nodes outside Auto Scaling in Consul's catalog, and removes them from it. */
-export const handler = queueHandler((observability) =>
-  composeWorker(registerNode, observability, connectRegisterNode),
-);
+export const handler = flowHandler(registerNode, connectRegisterNode);
 
 export async function connectRegisterNode(wiring: Wiring): Promise<Connections> {
   const vault = wiring.config.consul?.tokenFromVault ? await openVault(wiring) : undefined;

@@ -1,6 +1,6 @@
 import type { RunbookEvent } from "../../core/contracts/events/event-schemas.ts";
 import { whyExpired } from "../../core/contracts/events/expiry.ts";
-import type { Message } from "../../core/contracts/events/messages.ts";
+import { type Message, misrouted } from "../../core/contracts/events/messages.ts";
 import {
   type Asked,
   adaptRuleDetail,
@@ -63,9 +63,7 @@ export async function workOnMessage(message: Message, runner: Runner): Promise<v
       return runRunbookPass(run, (stored) => decideToContinue(stored, isNext, runner), runner);
     }
     default:
-      throw new Error(
-        `run-runbook does not handle ${message.kind}: an EventBridge rule sends it to the wrong function`,
-      );
+      throw misrouted("run-runbook", message.kind);
   }
 }
 

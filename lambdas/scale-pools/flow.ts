@@ -3,7 +3,7 @@ import { asPortError, ignorePortError } from "../../core/cluster/failed-calls.ts
 import { jobName } from "../../core/cluster/job-names.ts";
 import { type BlockedEvaluation, isLongQueue, waitsIn } from "../../core/cluster/picture.ts";
 import { suspendsZoneRebalancing } from "../../core/contracts/config/zone-rebalancing.ts";
-import type { Message } from "../../core/contracts/events/messages.ts";
+import { type Message, misrouted } from "../../core/contracts/events/messages.ts";
 import { METRICS } from "../../core/contracts/names.ts";
 import type { CapacityItem, WaitingJob } from "../../core/contracts/stored/capacity.ts";
 import { counted } from "../../core/contracts/util/text.ts";
@@ -57,11 +57,7 @@ const RESERVED_SECONDS = 2;
  * @throws when something is broken; SQS then redelivers the message.
  */
 export async function scalePools({ kind }: Pick<Message, "kind">, scaler: Scaler): Promise<void> {
-  if (kind !== "scheduled" && kind !== "capacity-check") {
-    throw new Error(
-      `scale-pools does not handle ${kind}: an EventBridge rule sends it to the wrong function`,
-    );
-  }
+  if (kind !== "scheduled" && kind !== "capacity-check") throw misrouted("scale-pools", kind);
   const { config, ports } = scaler;
   if (kind === "scheduled" && config.groups.some(({ capacity }) => capacity)) {
     for (let at = CHECK_SECONDS; at < PASS_SECONDS; at += CHECK_SECONDS) await ports.checkIn(at);
