@@ -27,6 +27,7 @@ import {
   type Work,
 } from "../../core/engine/engine.ts";
 import { PortError } from "../../core/engine/ports/index.ts";
+import { replacing } from "../../core/engine/stored.ts";
 import { CORDON_POLL_SECONDS } from "../../core/rolls/cordon.ts";
 import { detailsOf } from "../../core/rolls/outcome.ts";
 import type { RunOutcome } from "../../core/rolls/roll.ts";
@@ -148,7 +149,7 @@ async function runRunbookPass(
 }
 
 /** Describes a run to the engine: how to load, run and store it, and how to schedule its next tick. */
-function defineRun(id: RunId, runner: Runner): Work<RunRecord, RunPass, RunOutcome> {
+export function defineRun(id: RunId, runner: Runner): Work<RunRecord, RunPass, RunOutcome> {
   const { runs, news, ticks, clock, newId, metrics } = runner.ports;
   return {
     subject: `run ${id}`,
@@ -179,22 +180,11 @@ function defineRun(id: RunId, runner: Runner): Work<RunRecord, RunPass, RunOutco
     async goOn({ tick }, { now }) {
       if (tick) await ticks.send({ run: id, tickId: tick.id }, secondsBetween(now, tick.at));
     },
-    // A concurrent write can only stop the run. Keep that change, and add this pass's progress.
-    merge: (
-      stored,
-      { nodes, total, known, cordon, uncordonedAt, watched, probe, surge, patch },
-    ) => ({
-      ...stored,
-      ...(nodes && { nodes }),
-      total,
-      known,
-      cordon,
-      uncordonedAt,
-      watched,
-      probe,
-      surge,
-      patch,
-    }),
+    // Only Stop Run writes a leased run, and it changes these fields. All others are the pass's.
+    merge(stored, worked) {
+      const { version, tick, stopped } = stored;
+      return replacing(stored, { ...worked, version, tick, stopped });
+    },
   };
 }
 
