@@ -1,5 +1,6 @@
-// npm runs this when it packs Drover, also to install it from a git URL. That npm may run on Node 20, so this is
-// plain JavaScript, and the build runs on the Node 26 among the development dependencies.
+// npm runs this when it packs Drover, also to install it from a git URL. It is plain JavaScript, so
+// that an old Node gets as far as the check of its version.
+import "./check-node.js";
 import { execFileSync } from "node:child_process";
 import { existsSync, lstatSync, mkdirSync, realpathSync, unlinkSync } from "node:fs";
 import { join, relative } from "node:path";
@@ -19,8 +20,7 @@ function build() {
     const local = ["--global=false", "--location=project", "--prefix=.", "--install-links=false"];
     npm("ci", ...local, "--include=dev", "--include=optional", "--dry-run=false");
   }
-  // npm has put node_modules/.bin first on the PATH.
-  execFileSync("node", ["scripts/build.ts"], { stdio: ["ignore", 2, 2] });
+  execFileSync(process.execPath, ["scripts/build.ts"], { stdio: ["ignore", 2, 2] });
 }
 
 /**

@@ -544,6 +544,13 @@ describe("the entry point", () => {
     await expect(start("--import", old, bin)).rejects.toMatchObject(failure("Node 26 or newer"));
   });
 
+  it.each(["check-node.js", "prepare.js"])("scripts/%s fails on Node 24", async (script) => {
+    const old = `data:text/javascript,Object.defineProperty(process.versions,"node",{value:"24.21.0"})`;
+    await expect(start("--import", old, join(REPOSITORY, "scripts", script))).rejects.toMatchObject(
+      failure("Node 26 or newer is needed"),
+    );
+  });
+
   it("fails in a package that npm has not built", async () => {
     mkdirSync(join(folder, "bin"));
     writeFileSync(join(folder, "bin/drover.mjs"), readFileSync(bin));

@@ -15,10 +15,10 @@ if [ "$1" = test ]; then file=\${*: -1}; echo "$REPORT" >"\${file#*=}"; fi
 `;
 const FILES = {
   ".gitignore": ".drover",
-  "node_modules/.bin/npm": NPM,
-  "node_modules/.bin/apt-get": "#!/bin/sh",
+  "stand-ins/npm": NPM,
+  "stand-ins/apt-get": "#!/bin/sh",
   // At the lowest priority, a suite would wait for the other tests on a busy machine.
-  "node_modules/.bin/renice": "#!/bin/false",
+  "stand-ins/renice": "#!/bin/false",
   "bin/drover.ts": "",
   "test/e2e/machinery/programs.ts": `export function setup() {}
     const { NOMAD_BIN, TEST_PINNED } = process.env;
@@ -38,7 +38,7 @@ function newRepository() {
     mkdirSync(dirname(join(cwd, path)), { recursive: true });
     writeFileSync(join(cwd, path), content, { mode: 0o755 });
   }
-  const env = { PATH: `${dirname(process.execPath)}:${process.env.PATH}`, REPORT: report(0) };
+  const env = { PATH: `${join(cwd, "stand-ins")}:${process.env.PATH}`, REPORT: report(0) };
   const shell = (script) =>
     execFileSync("sh", ["-ec", script], { cwd, env, encoding: "utf8" }).trim();
   const commit = () =>

@@ -6,7 +6,7 @@ import { LAUNCH_HOOK, TERMINATE_HOOK } from "../../helpers/launches.ts";
 import { ACCOUNT } from "../machinery/processes.ts";
 import { createCluster, editFile, startOwnCluster } from "./first-deployment.ts";
 import { definitionsOf, readResources } from "./stateful-resources.ts";
-import { PATH_WITH_THIS_NODE as PATH } from "./tarball.ts";
+import { USER_PATH as PATH } from "./tarball.ts";
 import { openAccount } from "./trial.ts";
 import { deployOver, inProject } from "./two-releases.ts";
 

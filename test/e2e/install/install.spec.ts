@@ -23,7 +23,7 @@ import { ACCOUNT, harmless, REGION, REPOSITORY } from "../machinery/processes.ts
 import { itDeploysAsPlanned } from "./deployments.ts";
 import { itKeepsVolumes } from "./kept-volume.ts";
 import { startLocal } from "./local-cluster.ts";
-import { copyRepository, npm, PATH_WITH_THIS_NODE, pack, run } from "./tarball.ts";
+import { copyRepository, npm, USER_PATH, pack, run } from "./tarball.ts";
 import { itCanBeUndone } from "./trial.ts";
 
 // With a space, as in many home folders.
@@ -33,10 +33,10 @@ afterAll(() => rm(root, { recursive: true }));
 const repository = await copyRepository(root);
 const packed = pack(repository);
 
-/** A user's shell with Node 26, without credentials. */
+/** A user's shell, without credentials. */
 const SHELL = {
   ...harmless(process.env),
-  PATH: PATH_WITH_THIS_NODE,
+  PATH: USER_PATH,
   HOME: root,
   AWS_REGION: REGION,
   AWS_EC2_METADATA_DISABLED: "true",

@@ -1,6 +1,6 @@
 import { execFile } from "node:child_process";
 import { cpSync, existsSync, mkdirSync } from "node:fs";
-import { dirname, join } from "node:path";
+import { join } from "node:path";
 import { promisify } from "node:util";
 import { REPOSITORY } from "../machinery/processes.ts";
 
@@ -14,27 +14,21 @@ export async function run(cwd: string, env: NodeJS.ProcessEnv, command: string, 
   return stdout;
 }
 
-/** The environment of a user's npm: its own settings and Node, and nothing of the npm that runs this. */
-export const OF_NPM = {
+/** A user's PATH, without the folders that `npm run` adds for the repository's own tools. */
+export const USER_PATH = process.env.PATH.split(":")
+  .filter((folder) => !folder.endsWith("node_modules/.bin"))
+  .join(":");
+
+/** The environment of a user's npm: its own settings, and nothing of the npm that runs this. */
+const OF_NPM = {
   ...Object.fromEntries(
     Object.entries(process.env).filter(([name]) => !/^(npm_|INIT_CWD$|NODE_ENV$)/.test(name)),
   ),
-  PATH: process.env.PATH?.split(":")
-    .filter((folder) => !folder.endsWith("node_modules/.bin"))
-    .join(":"),
+  PATH: USER_PATH,
 };
 
-/** The user's PATH with Node 26 first. */
-export const PATH_WITH_THIS_NODE = `${dirname(process.execPath)}:${OF_NPM.PATH}`;
-
-const npmWith =
-  (env: NodeJS.ProcessEnv) =>
-  (cwd: string, ...args: string[]) =>
-    run(cwd, env, "npm", ...args, "--prefer-offline", "--no-audit");
-
-/** Runs on the machine's own Node. npm prefers the versions of dependencies that support that Node. */
-export const npm = npmWith(OF_NPM);
-export const npmOnThisNode = npmWith({ ...OF_NPM, PATH: PATH_WITH_THIS_NODE });
+export const npm = (cwd: string, ...args: string[]) =>
+  run(cwd, OF_NPM, "npm", ...args, "--prefer-offline", "--no-audit");
 
 /** Makes `<folder>/repository` a repository of the working tree, with changes that are not committed yet. */
 export async function copyRepository(folder: string): Promise<string> {

@@ -4,7 +4,7 @@ import { expect } from "vitest";
 import { RELEASE } from "../../../core/contracts/stored/formats.ts";
 import { extractCommit, lastRelease } from "../../upgrade/releases.ts";
 import { startCommand } from "./deployments.ts";
-import { copyRepository, npm, npmOnThisNode, pack } from "./tarball.ts";
+import { copyRepository, npm, pack } from "./tarball.ts";
 
 /** Installs the last release and the working tree, in this order. */
 export async function installReleases(root: string) {
@@ -63,11 +63,11 @@ async function copyAsNextRelease(root: string, lastVersion: string): Promise<str
   return copy;
 }
 
-/** Packs a release with its own dependencies, and installs the tarball, with npm on Node 26. */
+/** Packs a release with its own dependencies, and installs the tarball. */
 async function install(folder: string, source: string) {
   mkdirSync(folder);
   writeFileSync(join(folder, "package.json"), "{}");
-  await npmOnThisNode(folder, "install", await pack(source));
+  await npm(folder, "install", await pack(source));
   const { version } = JSON.parse(readFileSync(join(source, "package.json"), "utf8"));
   return { source, version, bin: join(folder, "node_modules/.bin/drover") };
 }

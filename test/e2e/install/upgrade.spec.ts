@@ -24,7 +24,7 @@ import {
   sweepAs,
   trigger,
 } from "./stored-items.ts";
-import { PATH_WITH_THIS_NODE as PATH } from "./tarball.ts";
+import { USER_PATH as PATH } from "./tarball.ts";
 import { openAccount } from "./trial.ts";
 import { deployOver, inProject, installReleases } from "./two-releases.ts";
 

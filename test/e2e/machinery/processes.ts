@@ -1,7 +1,7 @@
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
 import { closeSync, openSync, readFileSync } from "node:fs";
-import { dirname, join } from "node:path";
+import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 
 const PATIENCE_MILLISECONDS = 5_000;
@@ -143,9 +143,6 @@ export function emulatorEnvironment(endpoint: string, folder: string): NodeJS.Pr
     NO_PROXY: "127.0.0.1,localhost",
     no_proxy: "127.0.0.1,localhost",
     TMPDIR: folder,
-    // The emulator runs functions by the first `node` it finds: the one that runs this.
-    PATH: [dirname(process.execPath), join(REPOSITORY, "node_modules/.bin"), process.env.PATH].join(
-      ":",
-    ),
+    PATH: `${join(REPOSITORY, "node_modules/.bin")}:${process.env.PATH}`,
   };
 }
