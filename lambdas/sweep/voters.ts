@@ -41,9 +41,8 @@ export async function checkVoters(
     const known = former.find((each) => each.address === address);
     const at = ports.clock.now();
     const since = known?.since ?? at;
-    const isLasting = secondsBetween(since, at) >= DEAD_VOTER_SECONDS;
-    loneVoters.push({ address, since, told: isLasting });
-    if (!isLasting) continue;
+    loneVoters.push({ address, since });
+    if (secondsBetween(since, at) < DEAD_VOTER_SECONDS) continue;
     ports.metrics.count(METRICS.voterWithoutInstance);
     faults.add({
       finding: "raft-voter-without-instance",

@@ -345,11 +345,11 @@ describe("drover deploy", () => {
   });
 
   it("touches no stack of a release that is too old, and names the step", async () => {
-    const deployed = { config: readConfigFile(FILE), facts: { release: "0.12.0" } };
+    const deployed = { config: readConfigFile(FILE), facts: { release: "0.13.0" } };
     expect(await deploy(["--yes", "--roll"], { parameters: COMPLETE, deployed })).toMatchObject({
       done: [],
       code: 1,
-      stdout: expect.stringMatching(/Install\s+Drover\s+0\.13\.0/),
+      stdout: expect.stringMatching(/Install\s+Drover\s+0\.14\.0/),
       stderr: expect.stringContaining("the plan refuses release"),
     });
   });

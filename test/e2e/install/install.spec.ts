@@ -23,7 +23,7 @@ import { ACCOUNT, harmless, REGION, REPOSITORY } from "../machinery/processes.ts
 import { itDeploysAsPlanned } from "./deployments.ts";
 import { itKeepsVolumes } from "./kept-volume.ts";
 import { startLocal } from "./local-cluster.ts";
-import { copyRepository, npm, USER_PATH, pack, run } from "./tarball.ts";
+import { copyRepository, npm, pack, run, USER_PATH } from "./tarball.ts";
 import { itCanBeUndone } from "./trial.ts";
 
 // With a space, as in many home folders.

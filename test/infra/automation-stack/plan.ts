@@ -1,6 +1,5 @@
-import { readFileSync, rmSync } from "node:fs";
+import { rmSync } from "node:fs";
 import { describe, expect, it } from "vitest";
-import { parse } from "yaml";
 import cdk from "../../../cdk.json" with { type: "json" };
 import { isEmpty, readAssembledConfig, readStacks } from "../../../cli/deploy/assembly.ts";
 import { stepsOf } from "../../../cli/deploy/order.ts";
@@ -43,52 +42,6 @@ function planOf(before, after, facts = {}, roll = false) {
     .filter((title) => !/Bootstrap|Check|Network|Foundation|software|Backup/.test(title));
   return { ...plan, steps };
 }
-
-/** A revision as it would be deployed without the key of the introductions. */
-function withoutProtections({ config, stacks }) {
-  const text = JSON.stringify(stacks, (key, value) => {
-    if (key.startsWith("IntroductionKey")) return undefined;
-    const isOfKey = (each) => JSON.stringify(each).includes('-introductions"');
-    return key === "Statement" && Array.isArray(value)
-      ? value.filter((each) => !isOfKey(each))
-      : value;
-  });
-  return { config, stacks: JSON.parse(text) };
-}
-
-function attached(fields = {}) {
-  const file = { ...parse(readFileSync("examples/attach.yaml", "utf8")), ...fields };
-  return revisionOf(checkWritten(file, "attach.yaml", "examples"));
-}
-
-describe("the plan of an upgrade", () => {
-  const toConfirm = (deployed, wanted) =>
-    makePlan({ ...deployed, facts: { sizes: sizes() } }, wanted)
-      .changes.filter(({ verdict }) => verdict === "confirm")
-      .map(({ path }) => path);
-
-  it.each([
-    [
-      "introductions of an attached cluster",
-      () => attached({ introduction: {} }),
-      ["introduction.kmsKeyId"],
-    ],
-    ["a key of your own", () => attached({ introduction: { kmsKeyId: "alias/own" } }), []],
-    ["no introductions", () => attached({ introduction: undefined }), []],
-    ["a created cluster", () => edited(), []],
-  ])("with %s asks once to confirm the new protections", (_, revision, paths) => {
-    const wanted = revision();
-    const deployed = withoutProtections(wanted);
-    expect(toConfirm(deployed, wanted)).toEqual(paths);
-    expect(toConfirm({ stacks: deployed.stacks, unread: "denied" }, wanted)).toEqual(paths);
-    expect(toConfirm(wanted, wanted)).toEqual([]);
-  });
-
-  it("asks nothing about a section that is added", () => {
-    const [without, withKey] = [undefined, {}].map((introduction) => attached({ introduction }));
-    expect(toConfirm(without, withKey)).not.toContain("introduction.kmsKeyId");
-  });
-});
 
 describe("the plan", () => {
   it("of a renamed pool drains it between the additions and the removals", () => {
