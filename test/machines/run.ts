@@ -47,7 +47,7 @@ const IS_CGROUP_V2 = existsSync("/sys/fs/cgroup/cgroup.controllers");
 
 /** None of the caller's credentials, proxies or addresses gets into the hub. */
 const ENVIRONMENT = {
-  PATH: `${dirname(process.execPath)}:${process.env.PATH}`,
+  PATH: process.env.PATH,
   HOME: FOLDER,
   CI: process.env.CI,
   TERM: process.env.TERM,
