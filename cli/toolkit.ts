@@ -1,6 +1,6 @@
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { mkdtempDisposableSync, writeFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { tmpdir } from "node:os";
 import { dirname, extname, join, resolve } from "node:path";
@@ -33,17 +33,14 @@ export async function withToolkit<Result>(
   file: string,
   work: (toolkit: Toolkit) => Promise<Result>,
 ): Promise<Result> {
-  const folder = mkdtempSync(join(tmpdir(), "drover-cdk-"));
-  try {
-    // Use a wrapper file: the toolkit runs the app through a shell, which would interpret special characters in the app's path.
-    writeFileSync(join(folder, "app.mjs"), `import ${JSON.stringify(APP.href)};\n`);
-    const context = { ...cdk.context, config: resolve(file) };
-    const settings = { ...cdk, app: `"${process.execPath}" app.mjs`, context };
-    writeFileSync(join(folder, "cdk.json"), JSON.stringify(settings));
-    return await work({ folder, run: (args, options) => run(folder, args, options) });
-  } finally {
-    rmSync(folder, { recursive: true, force: true });
-  }
+  using temporary = mkdtempDisposableSync(join(tmpdir(), "drover-cdk-"));
+  const folder = temporary.path;
+  // Use a wrapper file: the toolkit runs the app through a shell, which would interpret special characters in the app's path.
+  writeFileSync(join(folder, "app.mjs"), `import ${JSON.stringify(APP.href)};\n`);
+  const context = { ...cdk.context, config: resolve(file) };
+  const settings = { ...cdk, app: `"${process.execPath}" app.mjs`, context };
+  writeFileSync(join(folder, "cdk.json"), JSON.stringify(settings));
+  return await work({ folder, run: (args, options) => run(folder, args, options) });
 }
 
 /** Variables with a path that may be relative to the user's working directory. */

@@ -1,6 +1,6 @@
 import {
   mkdirSync,
-  mkdtempSync,
+  mkdtempDisposableSync,
   readdirSync,
   readFileSync,
   rmSync,
@@ -40,30 +40,26 @@ export function writePackage(
   folder: string,
   options?: BuildOptions,
 ): ReadonlyMap<string, number> {
-  const outdir = mkdtempSync(join(tmpdir(), "drover-package-"));
-  try {
-    const synthesizer = new PackageSynthesizer();
-    const app = new App({
-      context: cdk.context,
-      outdir,
-      analyticsReporting: false,
-      defaultStackSynthesizer: synthesizer,
-    });
-    // A package needs no bootstrap stack.
-    const { artifactId } = buildApp(app, { ...config, bootstrapQualifier: undefined }, options);
-    const { template } = app.synth().getStackArtifact(artifactId);
-    const files = new Map<string, string | Uint8Array>([
-      ["template.json", `${JSON.stringify(template, null, 1)}\n`],
-      [CONFIG_FILE_NAME, `${JSON.stringify(config, null, 2)}\n`],
-    ]);
-    for (const [name, source] of synthesizer.code) files.set(name, zip(join(outdir, source)));
-    mkdirSync(folder, { recursive: true });
-    for (const name of readdirSync(folder)) if (CODE_FILE.test(name)) rmSync(join(folder, name));
-    for (const [name, content] of files) writeFileSync(join(folder, name), content);
-    return new Map([...files].map(([name, content]) => [name, Buffer.byteLength(content)]));
-  } finally {
-    rmSync(outdir, { recursive: true });
-  }
+  using outdir = mkdtempDisposableSync(join(tmpdir(), "drover-package-"));
+  const synthesizer = new PackageSynthesizer();
+  const app = new App({
+    context: cdk.context,
+    outdir: outdir.path,
+    analyticsReporting: false,
+    defaultStackSynthesizer: synthesizer,
+  });
+  // A package needs no bootstrap stack.
+  const { artifactId } = buildApp(app, { ...config, bootstrapQualifier: undefined }, options);
+  const { template } = app.synth().getStackArtifact(artifactId);
+  const files = new Map<string, string | Uint8Array>([
+    ["template.json", `${JSON.stringify(template, null, 1)}\n`],
+    [CONFIG_FILE_NAME, `${JSON.stringify(config, null, 2)}\n`],
+  ]);
+  for (const [name, source] of synthesizer.code) files.set(name, zip(join(outdir.path, source)));
+  mkdirSync(folder, { recursive: true });
+  for (const name of readdirSync(folder)) if (CODE_FILE.test(name)) rmSync(join(folder, name));
+  for (const [name, content] of files) writeFileSync(join(folder, name), content);
+  return new Map([...files].map(([name, content]) => [name, Buffer.byteLength(content)]));
 }
 
 /** Has CloudFormation take the functions' code from the user's bucket, not from that of the CDK's bootstrap stack. */

@@ -236,7 +236,7 @@ export class Consolidation {
     this.#hosts.set(node, host);
     for (const each of host.allocations) {
       const service = serviceKey(each, each.group);
-      this.#nodesOf.set(service, (this.#nodesOf.get(service) ?? new Set()).add(node));
+      this.#nodesOf.getOrInsert(service, new Set()).add(node);
     }
   }
 

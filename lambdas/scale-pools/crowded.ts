@@ -68,8 +68,9 @@ export function findCrowded(nodeGroups: readonly NodeGroup[], survey: Survey): C
       if (!all.every(({ node }) => zones.has(node) && contains(node))) return [];
       const pool = pools.get(first.node.nodePool) ?? [];
       const key = `${first.node.nodePool} ${id}`;
-      const targets = targetsByDomain.get(key) ?? pool.filter((node) => !contains(node));
-      targetsByDomain.set(key, targets);
+      const targets = targetsByDomain.getOrInsertComputed(key, () =>
+        pool.filter((node) => !contains(node)),
+      );
       const isMovable = targets.length > 0 && pool.length - targets.length <= MAX_CORDONED;
       return isMovable ? { ...first, nodeGroup, count: all.length, where, targets } : [];
     });

@@ -54,12 +54,11 @@ const hostsByTemplate = new WeakMap<NodeTemplate, Host>();
 /** @param zone @default that of the node from which the template was learned */
 export function newHost(template: NodeTemplate, zone?: string): Host {
   const { omitted, ports } = template;
-  const host = hostsByTemplate.get(template) ?? {
+  const host = hostsByTemplate.getOrInsertComputed(template, () => ({
     ...template,
     properties: new Map(template.properties),
     isUnknown: (property: string) => !omitted || omitted.includes(property) || isPerNode(property),
     allocations: [{ namespace: "", jobId: "", group: "", resources: NO_RESOURCES, ports }],
-  };
-  hostsByTemplate.set(template, host);
+  }));
   return zone ? { ...host, properties: new Map(host.properties).set(ZONE, zone) } : host;
 }

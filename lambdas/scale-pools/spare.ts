@@ -38,9 +38,8 @@ export class SpareCapacity {
   /** Adds or subtracts a node's capacity. */
   count(node: ClusterNode, sign: 1 | -1): void {
     const zone = this.#zones.get(node);
-    const total = this.#byZone.get(zone) ?? { cpu: 0, memory: 0 };
+    const total = this.#byZone.getOrInsert(zone, { cpu: 0, memory: 0 });
     for (const dimension of DIMENSIONS) total[dimension] += sign * allocatable(node, dimension);
-    this.#byZone.set(zone, total);
   }
 
   /**

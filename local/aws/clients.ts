@@ -45,8 +45,7 @@ export function inProcessClients(
   const known = new Map<AwsModel, ReadonlyMap<string, Callable>>();
   function find(name: string): Callable | undefined {
     const state = /^(Describe|Get)/.test(name) ? model.asRead() : model;
-    if (!known.has(state)) known.set(state, operationsOf(state));
-    return known.get(state)?.get(name);
+    return known.getOrInsertComputed(state, operationsOf).get(name);
   }
   async function send(command: { readonly input: unknown }): Promise<unknown> {
     const name = command.constructor.name.replace(/Command$/, "");

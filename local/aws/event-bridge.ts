@@ -51,7 +51,7 @@ export class EventBridgeModel {
   }
 
   createBus(name: string): void {
-    if (!this.#buses.has(name)) this.#buses.set(name, new Map());
+    this.#buses.getOrInsert(name, new Map());
   }
 
   /** Sets the resource policy of a bus, as JSON. The model only keeps it. */

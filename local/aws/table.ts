@@ -59,8 +59,7 @@ export class MemoryTable {
   put(item: Item): void {
     const stored = copyOf(item) as Item;
     const { [TABLE.partitionKey]: partition, [TABLE.sortKey]: sort } = stored;
-    const items = this.#partitions.get(partition) ?? new Map<unknown, Item>();
-    this.#partitions.set(partition, items.set(sort, stored));
+    this.#partitions.getOrInsert(partition, new Map()).set(sort, stored);
     const name = JSON.stringify([partition, sort]);
     if (stored[TABLE.unfinishedPartitionKey] === undefined) this.#indexed.delete(name);
     else this.#indexed.set(name, stored);

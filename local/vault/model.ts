@@ -108,7 +108,7 @@ export class VaultModel {
   /** Adds a role of AppRole, with the auth method where there is none. @returns its role id. */
   addAppRole(name: string, input: AppRoleInput, mount = "approle"): string {
     const role = newAppRole(name, input, this.#source);
-    this.appRoles.set(mount, (this.appRoles.get(mount) ?? new Map()).set(name, role));
+    this.appRoles.getOrInsert(mount, new Map()).set(name, role);
     return role.roleId;
   }
 

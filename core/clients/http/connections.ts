@@ -35,9 +35,10 @@ export class Connections {
 
   /** Clients that share a transport share its queue, with the options of the first client. */
   static of(transport: Transport, options: Options): Connections {
-    const connections = Connections.#all.get(transport) ?? new Connections(transport, options);
-    Connections.#all.set(transport, connections);
-    return connections;
+    return Connections.#all.getOrInsertComputed(
+      transport,
+      () => new Connections(transport, options),
+    );
   }
 
   private constructor(transport: Transport, options: Options) {

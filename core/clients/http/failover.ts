@@ -55,7 +55,7 @@ export function createFailoverTransport(
     for (const address of transports.keys())
       if (!addresses.includes(address)) transports.delete(address);
     for (const address of addresses)
-      if (!transports.has(address)) transports.set(address, (list.transportTo ?? open)(address));
+      transports.getOrInsertComputed(address, list.transportTo ?? open);
     return [...transports.values()];
   }
 

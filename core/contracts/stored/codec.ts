@@ -25,8 +25,7 @@ export function encode<Schema extends z.ZodType>(
   schema: Schema,
   value: z.output<Schema>,
 ): z.input<Schema> {
-  const input = inputs.get(schema) ?? z.input(schema);
-  inputs.set(schema, input);
+  const input = inputs.getOrInsertComputed(schema, () => z.input(schema));
   return compiled(input).parse(withTimesAsText(value)) as z.input<Schema>;
 }
 
