@@ -60,7 +60,7 @@ export function operationProgressOf(record: NodeItem): Work {
     isEmpty,
     isGone,
     hasBegun,
-    keptUntil,
+    cordonedUntil,
   } = statusOf(record);
   const phases = Object.entries(milestones);
   const reached = phases.findLastIndex(([, isReached]) => isReached) + 1;
@@ -75,8 +75,8 @@ export function operationProgressOf(record: NodeItem): Work {
     reason: [...new Set(reasons)].join(", "),
     isForced: typeOf(record) === "forced",
     waitsFor: waitsFor(record),
-    deadlineAt: (isEmpty || isGone) && !keptUntil ? undefined : record.deadlineAt.getTime(),
-    until: keptUntil
+    deadlineAt: (isEmpty || isGone) && !cordonedUntil ? undefined : record.deadlineAt.getTime(),
+    until: cordonedUntil
       ? "until the cordon ends"
       : `until ${hasBegun ? "the drain's deadline" : "Drover stops waiting"}`,
   };

@@ -1,4 +1,4 @@
-import { findOtherWriters, readStake } from "../../core/clients/aws/local-data.ts";
+import { findOtherWriters, readLocalDataLossOfClient } from "../../core/clients/aws/local-data.ts";
 import { findHiddenNamespaces } from "../../core/clients/nomad/access.ts";
 import { createAllocations } from "../../core/clients/nomad/allocations.ts";
 import { isIngress, jobName } from "../../core/cluster/job-names.ts";
@@ -79,10 +79,14 @@ async function findData(
 ): Promise<string | undefined> {
   const hidden = await findHiddenNamespaces(run.api("nomad"));
   // `checkEmpty` finds what former jobs have left on a kept volume.
-  const stake = await readStake(await run.table(), { ...client, allocations, hidden }, isDrillJob);
-  if (stake.kind === "unreadable") return `may have data: ${stake.why}`;
+  const loss = await readLocalDataLossOfClient(
+    await run.table(),
+    { ...client, allocations, hidden },
+    isDrillJob,
+  );
+  if (loss.kind === "unreadable") return `may have data: ${loss.why}`;
   const others = findOtherWriters({ ...client, allocations }).filter(isUsersJob);
-  const jobs = [...(stake.kind === "data" ? stake.items : []), ...others].map(jobName);
+  const jobs = [...(loss.kind === "data" ? loss.items : []), ...others].map(jobName);
   return jobs.length > 0 ? `has data of ${listed(jobs)}` : undefined;
 }
 

@@ -1,7 +1,7 @@
 import { groupName } from "../../core/contracts/config/cluster.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
 import { nodePoolOf, type Pool } from "../../core/contracts/config/pools.ts";
-import { volumesAtRisk, withoutStandby } from "../../core/contracts/config/volumes.ts";
+import { volumesWithLocalData, withoutStandby } from "../../core/contracts/config/volumes.ts";
 import { property, resourcesOf, type StackTemplate } from "../deploy/assembly.ts";
 import type { Comparison } from "./change.ts";
 
@@ -60,8 +60,10 @@ export function poolNamed(config: Config, name: string): Pool | undefined {
 
 /** A sentence to append that names the volumes lost with each instance; empty if there are none. */
 export function lostVolumesWarning(pool: Pool): string {
-  const atRisk = volumesAtRisk(pool).map(({ name, gigabytes }) => `${name} (${gigabytes} GB)`);
-  return atRisk.length > 0
-    ? ` These volumes are deleted with each instance: ${atRisk.join(", ")}.`
+  const deleted = volumesWithLocalData(pool).map(
+    ({ name, gigabytes }) => `${name} (${gigabytes} GB)`,
+  );
+  return deleted.length > 0
+    ? ` These volumes are deleted with each instance: ${deleted.join(", ")}.`
     : "";
 }

@@ -1,5 +1,5 @@
 import { DRAIN_META_KEY } from "../contracts/names.ts";
-import { keptForDataAt } from "../contracts/stored/node-item.ts";
+import { blockedByDataAt } from "../contracts/stored/node-item.ts";
 import type { Holder, IneligibleNodes } from "../contracts/stored/sweep-item.ts";
 import { addSeconds } from "../contracts/util/time.ts";
 import { ifUnreadable } from "../engine/stored.ts";
@@ -36,7 +36,7 @@ export function holderOf(node: NomadNode, seen: IneligibleNodes | undefined): Ho
  * evidence of an outage.
  */
 export async function withoutSparedNodes(subject: Subject, whole: Roster): Promise<Roster> {
-  const roster = await withoutKeptNodes(subject, whole);
+  const roster = await withoutNodesBlockedByData(subject, whole);
   if (roster.nodes.every(({ eligible }) => eligible)) return roster;
   const { ineligible } = await subject.ports.control.lastSweep();
   const isSpared = ({ id, eligible }: PooledNode): boolean =>
@@ -45,12 +45,12 @@ export async function withoutSparedNodes(subject: Subject, whole: Roster): Promi
 }
 
 /** Outlasts the pause between two of healing's operations on a node that stays down. */
-export const KEPT_VALID_SECONDS = 3 * 3_600;
+export const DATA_BLOCK_TTL_SECONDS = 3 * 3_600;
 /** Each record costs a request. */
-const MAX_KEPT_READS = 25;
+const MAX_RECORD_READS = 25;
 
 /** The roster without the other down nodes that healing keeps for their data, and has reported. They may stay for days. */
-export async function withoutKeptNodes(
+export async function withoutNodesBlockedByData(
   { ports, nodeId, now }: Subject,
   roster: Roster,
 ): Promise<Roster> {
@@ -62,17 +62,17 @@ export async function withoutKeptNodes(
   if (![...serving].some(isDown)) return roster;
   const withData = [...(await ports.inventory.read()).keys()]
     .filter(isDown)
-    .slice(0, MAX_KEPT_READS);
+    .slice(0, MAX_RECORD_READS);
   const records = await Promise.all(
     withData.map((id) => ports.nodes.get(id).catch(ifUnreadable(undefined))),
   );
-  const kept = withData.filter((_, index) => {
-    const at = keptForDataAt(records[index]);
-    return at && now < addSeconds(at, KEPT_VALID_SECONDS);
+  const blocked = withData.filter((_, index) => {
+    const at = blockedByDataAt(records[index]);
+    return at && now < addSeconds(at, DATA_BLOCK_TTL_SECONDS);
   });
-  const left = nodes.filter((node) => !kept.some((id) => id === instanceOf(node)));
+  const left = nodes.filter((node) => !blocked.some((id) => id === instanceOf(node)));
   // Nomad garbage-collects a down node, by default after a day.
-  const collected = kept.length - (nodes.length - left.length);
+  const collected = blocked.length - (nodes.length - left.length);
   return { ...roster, nodes: left, absent: Math.max(0, roster.absent - collected) };
 }
 

@@ -2,7 +2,7 @@ import { isDowntimeTolerated } from "../cluster/job-names.ts";
 import type { Allocation } from "../cluster/ports/cluster.ts";
 import { STICKY_DISK } from "../cluster/ports/workloads.ts";
 import { type GroupRef, isRunning, jobKey } from "../cluster/services.ts";
-import type { HeldData } from "../contracts/stored/local-data.ts";
+import type { LocalData } from "../contracts/stored/local-data.ts";
 import { hasData } from "./task-group.ts";
 
 /**
@@ -12,12 +12,12 @@ import { hasData } from "./task-group.ts";
  * @param withEnded also counts the ephemeral disks of terminal allocations, for a caller whose drain has just stopped those
  * allocations.
  */
-export function heldData(
-  known: readonly HeldData[],
+export function localDataOnInstance(
+  known: readonly LocalData[],
   allocations: readonly Allocation[],
   isDown: boolean,
   withEnded = false,
-): HeldData[] {
+): LocalData[] {
   const writesData = ({ outline }: Allocation): boolean => hasData(outline);
   const services = allocations.filter(
     (each) => each.jobType === "service" && !isDowntimeTolerated(each),
@@ -26,7 +26,7 @@ export function heldData(
   const byGroup = Map.groupBy(services, groupKey);
   const stored = new Map(known.map((each) => [groupKey(each), each]));
   const refs = new Map([...known, ...services].map((each) => [groupKey(each), each]));
-  return [...refs].flatMap(([key, { namespace, jobId, group }]): HeldData | [] => {
+  return [...refs].flatMap(([key, { namespace, jobId, group }]): LocalData | [] => {
     const before = stored.get(key);
     const groupAllocations = (byGroup.get(key) ?? []).sort(
       (a, b) => b.changedAt.getTime() - a.changedAt.getTime(),

@@ -16,11 +16,11 @@ export function hasData(
   policy?: DisruptionPolicy,
 ): boolean {
   if (group.localData.length === 0) return group.disk === "migrate";
-  return hasDataAtStake(group, policy) || hasKeptData(group, policy);
+  return hasUnacceptedLocalData(group, policy) || hasKeptData(group, policy);
 }
 
 /** Like `hasData`, but ignores data on kept volumes, which survives the instance. */
-export function hasDataAtStake(
+export function hasUnacceptedLocalData(
   group: DataWriter & Pick<TaskGroupOutline, "disk">,
   policy?: DisruptionPolicy,
 ): boolean {

@@ -92,7 +92,7 @@ function stateOf(record: NodeRecord, key: string, { action }: Asks): State {
   if (!belongsToRequest(record, key)) {
     return { state: "was taken over by another request or event", isOver: true, hasFailed: true };
   }
-  const { keptUntil, whyGivenUp } = status;
+  const { cordonedUntil, whyGivenUp } = status;
   // A request to release the node is not responsible for harm that the preceding drain has done.
   const harm = action === "release" ? undefined : describeHarm({ harm: status.harm });
   const isUnaccepted = harm !== undefined && hasUnacceptedHarm({ harm: status.harm });
@@ -106,7 +106,7 @@ function stateOf(record: NodeRecord, key: string, { action }: Asks): State {
   });
   if (finished) {
     const { outcome, why } = finished;
-    const wasNeverBegun = outcome === "released" && action !== "release" && !keptUntil;
+    const wasNeverBegun = outcome === "released" && action !== "release" && !cordonedUntil;
     if (wasNeverBegun) return ended(`not begun: ${why}`, true);
     if (status.wasHeldBack && (FULFILLED.has(outcome) || outcome === "ignored"))
       return ended("not done: Drover changes nothing in observe mode", true);
@@ -124,11 +124,11 @@ function stateOf(record: NodeRecord, key: string, { action }: Asks): State {
       false,
     );
   }
-  if (!keptUntil) {
+  if (!cordonedUntil) {
     const state = record.waiting?.why ?? "begun";
     return { state, phase: runPhaseOf(status), ...(isFallback(record) && { isFallback: true }) };
   }
-  const until = `cordoned until ${formatTime(keptUntil)}`;
+  const until = `cordoned until ${formatTime(cordonedUntil)}`;
   const hasGivenUp = whyGivenUp !== undefined;
   const state = hasGivenUp ? `${until}, but tasks may still run: ${whyGivenUp}` : until;
   return ended(harm ? `${state}; ${harm}` : state, hasGivenUp);

@@ -15,7 +15,8 @@ import { again, next } from "../../core/engine/engine.ts";
 import { ifUnreadable } from "../../core/engine/stored.ts";
 import { isAccepted } from "../../core/nodes/harm.ts";
 import { readKeptReplicas } from "../../core/nodes/kept-slot.ts";
-import { readAllocations, readHeldData } from "../../core/nodes/node.ts";
+import { readLocalData } from "../../core/nodes/local-data.ts";
+import { readAllocations } from "../../core/nodes/node.ts";
 import type { Pass, Step } from "../../core/nodes/pass.ts";
 import { statusOf } from "../../core/nodes/status.ts";
 import { forceDrain } from "./drain.ts";
@@ -69,9 +70,11 @@ export const rememberKeptGroups: DrainStep = {
     const { keptGroups, neverJoined } = record.progress;
     if (!policies.disruption.keptMounts || keptGroups || neverJoined || pass.mode !== "act")
       return next;
-    const held = (await readHeldData(pass)).filter((it) => hasKeptData(it, policies.disruption));
+    const entries = (await readLocalData(pass)).filter((it) =>
+      hasKeptData(it, policies.disruption),
+    );
     const allocations = record.nomadNodeId ? await readAllocations(pass, record.nomadNodeId) : [];
-    const groups = held.map(({ namespace, jobId, group }) => {
+    const groups = entries.map(({ namespace, jobId, group }) => {
       const ref = { namespace, jobId, group };
       const own = allocations.filter((each) => isSameGroup(each, ref));
       const lost = own.findLast(({ clientStatus }) => clientStatus === "lost");

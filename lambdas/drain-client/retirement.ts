@@ -11,10 +11,10 @@ import { obstacleInGroup } from "../../core/disruption/obstacles.ts";
 import { pinOf } from "../../core/disruption/pinning.ts";
 import { isWithin } from "../../core/disruption/wait.ts";
 import { again, next } from "../../core/engine/engine.ts";
-import { readDataAtRisk } from "../../core/nodes/node.ts";
+import { readLocalDataLoss } from "../../core/nodes/local-data.ts";
 import { isRaftPeer } from "../../core/nodes/raft-peers.ts";
-import { hasLostDisk } from "./held-data.ts";
 import { keepDisksBeforeTermination } from "./keep-disks.ts";
+import { hasLostDisk } from "./local-data.ts";
 import { nodeToPrepare, readMovable, timeOf } from "./prepare.ts";
 import { advance, type DrainPass, type DrainStep } from "./state.ts";
 import { REPLACED, setUnhealthy } from "./terminate.ts";
@@ -80,9 +80,9 @@ async function lacksCapacity(pass: DrainPass, node: NomadNode): Promise<boolean>
 async function mayEndAtHook(pass: DrainPass): Promise<boolean> {
   const { ports, config, group, policies } = pass;
   if (!group || policies.disruption.keptMounts || hasLostDisk(pass)) return false;
-  const [hooks, stake, isPeer, obstacle] = await Promise.all([
+  const [hooks, loss, isPeer, obstacle] = await Promise.all([
     ports.autoScaling.hooks(group),
-    readDataAtRisk(pass, { policy: policies.disruption, isDrained: true }),
+    readLocalDataLoss(pass, { policy: policies.disruption, isDrained: true }),
     isRaftPeer(pass),
     obstacleInGroup(pass),
   ]);
@@ -90,5 +90,5 @@ async function mayEndAtHook(pass: DrainPass): Promise<boolean> {
     ({ name, transition }) =>
       transition === "terminating" && isOurHook(entryOf(config, group), transition, name),
   );
-  return hasHook && stake.kind === "none" && !isPeer && !obstacle;
+  return hasHook && loss.kind === "none" && !isPeer && !obstacle;
 }

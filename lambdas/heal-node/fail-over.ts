@@ -2,7 +2,8 @@ import type { Allocation } from "../../core/cluster/ports/cluster.ts";
 import { isLive } from "../../core/cluster/services.ts";
 import { again, next } from "../../core/engine/engine.ts";
 import { admitNode } from "../../core/nodes/cordons.ts";
-import { readAllocations, readDataAtRisk } from "../../core/nodes/node.ts";
+import { readLocalDataLoss } from "../../core/nodes/local-data.ts";
+import { readAllocations } from "../../core/nodes/node.ts";
 import { PERSIST_BEFORE_ACTING } from "../../core/nodes/pass.ts";
 import type { HealStep } from "./state.ts";
 import { forgetPurge, planPurge } from "./state.ts";
@@ -22,7 +23,7 @@ export const failOver: HealStep = {
     // A purge would forget an operator's cordon.
     if (!node.eligible) return next;
     // Only data in use rules out the purge. A purge does not touch other data on the machine.
-    const { kind, items } = await readDataAtRisk(pass);
+    const { kind, items } = await readLocalDataLoss(pass);
     if (kind === "unreadable" || items.some(({ state }) => state === "in-use")) return next;
     if ((await readAllocations(pass, node.id)).some(waitsForItsNode)) return next;
     if (pass.mode === "act" && pass.healing.purgedNodeId !== node.id) {

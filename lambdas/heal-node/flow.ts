@@ -11,8 +11,8 @@ import { diagnose } from "./diagnose.ts";
 import { explainDisk } from "./disk.ts";
 import { failBack, failOver } from "./fail-over.ts";
 import { keepForInstanceStore } from "./instance-store.ts";
-import { keepForData, namingMovedData } from "./keep.ts";
 import { limitMountRepairs } from "./kept-volume.ts";
+import { checkLocalData, namingMovedData } from "./local-data.ts";
 import { evacuate, moveOnce } from "./move.ts";
 import { yieldToOthers } from "./others.ts";
 import { probe } from "./probe.ts";
@@ -89,7 +89,7 @@ export const healNode: Flow<HealPass> = {
       restartAgents,
       verify,
       waitForRecovery,
-      keepForData,
+      checkLocalData,
       keepForInstanceStore,
       confirmReplacement,
       replace,

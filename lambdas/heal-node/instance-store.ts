@@ -4,9 +4,9 @@ import { keepsDisks } from "../../core/contracts/config/disruption.ts";
 import { instanceStoreWarning, warningText } from "../../core/data/advice.ts";
 import { finish, next } from "../../core/engine/engine.ts";
 import { mayBeHeard } from "../../core/health/signs.ts";
-import { blockOnTiedData } from "../../core/nodes/availability.ts";
+import { blockOnLocalData } from "../../core/nodes/availability.ts";
 import { hasInstanceStore } from "../../core/nodes/instance-store.ts";
-import { readDataAtRiskAfterDrain } from "../../core/nodes/node.ts";
+import { readLocalDataLossAfterDrain } from "../../core/nodes/local-data.ts";
 import { reportBlock } from "./blocked.ts";
 import { findings } from "./diagnose.ts";
 import { releaseSlotWhileBlocked, waitForObstacle } from "./replace.ts";
@@ -19,14 +19,14 @@ export const keepForInstanceStore: HealStep = {
     const { node, signs = {} } = pass;
     const isAlive = (node && !isDownOrDisconnected(node)) || mayBeHeard(signs);
     if (!keepsDisks(pass.policies) || !isAlive) return next;
-    const { items } = await readDataAtRiskAfterDrain(pass);
+    const { items } = await readLocalDataLossAfterDrain(pass);
     if (items.length === 0 || !(await hasInstanceStore(pass))) return next;
     // A request waits until healing has ended.
     const { later = [] } = pass.record;
     if (pass.isReplacedOnRequest && items.every((each) => acceptsDataLoss(later, each)))
       return finish("to-be-replaced", `${findings(pass)}; a request has given its data up`);
     const why = warningText(instanceStoreWarning(pass.nodeId, items));
-    const obstacle = { ...blockOnTiedData(pass, items), why };
+    const obstacle = { ...blockOnLocalData(pass, items), why };
     await reportBlock(pass, why);
     return (await releaseSlotWhileBlocked(pass)) ?? waitForObstacle(pass, obstacle);
   },

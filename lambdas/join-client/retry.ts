@@ -6,7 +6,8 @@ import { formatTime } from "../../core/contracts/util/time.ts";
 import { obstacleInGroup } from "../../core/disruption/obstacles.ts";
 import { again } from "../../core/engine/engine.ts";
 import { ownsCordon } from "../../core/nodes/cordons.ts";
-import { findInstanceNodes, isLate, readDataAtRisk } from "../../core/nodes/node.ts";
+import { readLocalDataLoss } from "../../core/nodes/local-data.ts";
+import { findInstanceNodes, isLate } from "../../core/nodes/node.ts";
 import type { StepResult } from "../../core/nodes/pass.ts";
 import { isRaftPeer } from "../../core/nodes/raft-peers.ts";
 import { forgetLifecycle } from "../../core/nodes/state.ts";
@@ -72,5 +73,5 @@ async function isDisposable(pass: JoinPass): Promise<boolean> {
     const jobs = allocations.filter(({ jobId }) => jobId !== pass.joining.smokeRun);
     if (jobs.some((each) => !each.jobType.startsWith("sys") && isRunning(each))) return false;
   }
-  return (await readDataAtRisk(pass)).kind === "none";
+  return (await readLocalDataLoss(pass)).kind === "none";
 }

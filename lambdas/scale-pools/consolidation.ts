@@ -193,9 +193,9 @@ export class Consolidation {
   /** Plans all of the node's services onto the other nodes, or none of them. @returns why they don't fit. */
   #evacuate(node: ClusterNode, nodeGroup: Drain["nodeGroup"]): string | undefined {
     const demands = demandsOn(node, nodeGroup, this.#survey).map((each) =>
-      this.#keptInAws(each, node),
+      this.#confinedToAws(each, node),
     );
-    const apart = this.#keptApart(demands, node);
+    const apart = this.#spreadApart(demands, node);
     const staying = [...this.#hosts].filter(([each]) => each !== node);
     const chosen = new Set(
       shortlist(
@@ -224,7 +224,7 @@ export class Consolidation {
   }
 
   /** Restricts a replica that has to stay in AWS to its own datacenter, so that capacity at sites does not count for it. */
-  #keptInAws(demand: Demand, origin: ClusterNode): Demand {
+  #confinedToAws(demand: Demand, origin: ClusterNode): Demand {
     const { group } = demand;
     const stays = (site: SharingSite): boolean => staysInAws(group, origin, site, this.#survey);
     if (this.#sites.length === 0 || !this.#zones.has(origin) || !this.#sites.every(stays))
@@ -241,7 +241,7 @@ export class Consolidation {
   }
 
   /** If a service's other replicas are all on one node, one of the moving replicas has to be placed on a different node. */
-  #keptApart(demands: readonly Demand[], origin: ClusterNode): Demand[] {
+  #spreadApart(demands: readonly Demand[], origin: ClusterNode): Demand[] {
     const services = Map.groupBy(demands, ({ group }) => serviceKey(group, group.name));
     return [...services].flatMap(([service, all]) => {
       const nodes = [...(this.#nodesOf.get(service) ?? [])];

@@ -17,9 +17,9 @@ const YIELDS_OBSTACLE =
 
 /** Each expression that an obstacle has as its `why`, with the declaration that words it. */
 const WORDED_IN: Readonly<Record<string, string>> = {
-  UNKEPT: "UNKEPT",
-  "stake.why": "stakeOf",
-  "warningText(tiedDataWarning": "tiedDataWarning",
+  TAGGING_FAILED: "TAGGING_FAILED",
+  "loss.why": "localDataLossOf",
+  "warningText(downNodeWarning": "downNodeWarning",
   "warningText(instanceStoreWarning": "instanceStoreWarning",
 };
 /** These are no messages of their own. */

@@ -53,7 +53,7 @@ export function writableMounts(
     const { type, source, readonly } = mount;
     if (readonly === true || readonly === "true" || !source || isOffDisk(mount)) return [];
     if (type === "volume") return encodeMount(`${driver}-volume`, source);
-    return type === "bind" && mayHoldData(source) ? encodeMount("host-path", source) : [];
+    return type === "bind" && isDataPath(source) ? encodeMount("host-path", source) : [];
   });
 }
 
@@ -84,7 +84,7 @@ const IN_THE_ALLOCATION = /^\$\{NOMAD_(ALLOC|TASK|SECRETS)_DIR\}/;
  * Whether a bind mount's source may hold data that outlives the allocation. A relative path is inside the allocation's
  * directory, unless it starts with `../..`.
  */
-function mayHoldData(path: string): boolean {
+function isDataPath(path: string): boolean {
   const isSystem = NO_DATA.some((each) => each.test(posix.normalize(path)));
   return /^(\/|\$\{|\.\.\/\.\.)/.test(path) && !isSystem && !IN_THE_ALLOCATION.test(path);
 }

@@ -102,7 +102,7 @@ async function readServer(
 
 const WORKLOADS = "jwt-nomad";
 const WORKLOAD_ROLE = "nomad-workloads";
-const KEPT_CLAIMS = ["nomad_namespace", "nomad_job_id", "nomad_task"];
+const MAPPED_CLAIMS = ["nomad_namespace", "nomad_job_id", "nomad_task"];
 
 function partsOf(http: ApiHttp, options: VaultServersOptions): readonly Part[] {
   const { config, policy, signingKeys } = options;
@@ -133,7 +133,7 @@ function partsOf(http: ApiHttp, options: VaultServersOptions): readonly Part[] {
       // Not the job id: Vault would treat same-named jobs of different namespaces as one entity, with shared secrets.
       user_claim: "/extra_claims/unique_id",
       user_claim_json_pointer: true,
-      claim_mappings: Object.fromEntries(KEPT_CLAIMS.map((claim) => [claim, claim])),
+      claim_mappings: Object.fromEntries(MAPPED_CLAIMS.map((claim) => [claim, claim])),
       token_type: "service",
       token_policies: [WORKLOAD_ROLE],
       // Nomad renews at half the period, and kills a task whose token has expired. Tasks thus survive a four-hour Vault

@@ -213,7 +213,7 @@ interface Reboot {
 }
 
 /** EC2 keeps no more of a console. */
-const KEPT_BYTES = 65_536;
+const MAX_CONSOLE_BYTES = 65_536;
 
 /** The console is posted "shortly after" a change of state: some minutes, on AWS. */
 const POSTED_AFTER_SECONDS = 120;
@@ -231,7 +231,7 @@ class Ec2Consoles {
   /** A machine writes. */
   append(instanceId: string, text: string): void {
     const whole = Buffer.from((this.#latest.get(instanceId) ?? "") + text);
-    this.#latest.set(instanceId, whole.subarray(-KEPT_BYTES).toString("utf8"));
+    this.#latest.set(instanceId, whole.subarray(-MAX_CONSOLE_BYTES).toString("utf8"));
   }
 
   /**

@@ -1,7 +1,7 @@
 import { orUnread } from "../../core/cluster/failed-calls.ts";
-import type { Terms } from "../../core/data/stake.ts";
+import type { Exemptions } from "../../core/data/loss.ts";
 import { limitedTo } from "../../core/engine/ports/deadline.ts";
-import { readDataAtRisk } from "../../core/nodes/node.ts";
+import { readLocalDataLoss } from "../../core/nodes/local-data.ts";
 import type { Pass } from "../../core/nodes/pass.ts";
 
 /** Timeout for reading the node's data, and again for the EC2 calls that save it, so that the pass still reaches the hook. */
@@ -9,17 +9,17 @@ export const CALL_SECONDS = 5;
 
 /**
  * Whether the instance may hold data that ends with it. True if a source is unreadable.
- * @param terms the data that does not count.
+ * @param exemptions the data that does not count.
  */
-export async function mayHoldData(pass: Pass, terms: Terms = {}): Promise<boolean> {
+export async function mayLoseLocalData(pass: Pass, exemptions: Exemptions = {}): Promise<boolean> {
   const { ports, node, record, instanceEnds } = pass;
   const { arrivedAt, neverJoined } = record.progress;
-  if (hasLostDisk(pass, terms.isAccepted ? "unaccepted" : "any")) return true;
+  if (hasLostDisk(pass, exemptions.isAccepted ? "unaccepted" : "any")) return true;
   if (!node && !neverJoined && !arrivedAt && !instanceEnds) return true;
   // No disk migrates from a node that is down.
   const isDrained = arrivedAt !== undefined && (node?.status === "ready" || instanceEnds);
   const reading = limitedTo(CALL_SECONDS, ports.clock, () =>
-    readDataAtRisk(pass, { ...terms, isDrained, withEnded: true }),
+    readLocalDataLoss(pass, { ...exemptions, isDrained, withEnded: true }),
   );
   return (await orUnread(pass, reading))?.kind !== "none";
 }

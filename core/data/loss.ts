@@ -1,16 +1,16 @@
 import type { JobRef } from "../cluster/ports/workloads.ts";
 import type { DisruptionPolicy } from "../contracts/config/disruption.ts";
-import type { HeldData } from "../contracts/stored/local-data.ts";
+import type { LocalData } from "../contracts/stored/local-data.ts";
 import { localDataOf } from "./task-group.ts";
 
 /** The data that would be lost with a node. All code that terminates, purges or snapshots a node checks this first. */
-export type Stake =
-  | { readonly kind: "none" | "data"; readonly items: readonly HeldData[] }
+export type LocalDataLoss =
+  | { readonly kind: "none" | "data"; readonly items: readonly LocalData[] }
   /** The node may hold more than `items`. */
-  | { readonly kind: "unreadable"; readonly items: readonly HeldData[]; readonly why: string };
+  | { readonly kind: "unreadable"; readonly items: readonly LocalData[]; readonly why: string };
 
-/** Exemptions: data that does not count as a loss. With no field set, all data counts. */
-export interface Terms {
+/** The data that does not count as a loss. With no field set, all data counts. */
+export interface Exemptions {
   /** The policy's rules and the jobs' `meta` can accept the loss of local data. */
   readonly policy?: DisruptionPolicy;
   /** A request accepts the loss of this job's data. */
@@ -20,12 +20,16 @@ export interface Terms {
 }
 
 /**
- * @param held the data on the node's instance.
- * @param hidden the namespaces that the Nomad token can't read, whose data is missing from `held`.
+ * @param entries the data on the node's instance.
+ * @param hidden the namespaces that the Nomad token can't read, whose data is missing from `entries`.
  */
-export function stakeOf(held: readonly HeldData[], terms: Terms, hidden?: string): Stake {
-  const { policy, isAccepted = () => false, isDrained = false } = terms;
-  const items = held
+export function localDataLossOf(
+  entries: readonly LocalData[],
+  exemptions: Exemptions,
+  hidden?: string,
+): LocalDataLoss {
+  const { policy, isAccepted = () => false, isDrained = false } = exemptions;
+  const items = entries
     .map((each) => ({ ...each, localData: localDataOf({ ...each, overrides: each }, policy) }))
     .filter((each) => each.localData.length > 0 || (each.hasMigratingDisk && !isDrained))
     .filter((each) => !isAccepted(each));
@@ -35,11 +39,11 @@ export function stakeOf(held: readonly HeldData[], terms: Terms, hidden?: string
 }
 
 /** The data that would be deleted with a drained node's instance, and whose loss the policy does not accept. */
-export function strandedData(
-  held: readonly HeldData[],
+export function localDataLostAfterDrain(
+  entries: readonly LocalData[],
   policy: DisruptionPolicy,
-): readonly HeldData[] {
-  return stakeOf(held, { policy, isDrained: true }).items;
+): readonly LocalData[] {
+  return localDataLossOf(entries, { policy, isDrained: true }).items;
 }
 
 /**
@@ -48,7 +52,7 @@ export function strandedData(
  * @param runsElsewhere the task group has a replica on another node.
  */
 export function isRedundant(
-  { isReplicated, leaveData }: Pick<HeldData, "isReplicated" | "leaveData">,
+  { isReplicated, leaveData }: Pick<LocalData, "isReplicated" | "leaveData">,
   runsElsewhere: boolean,
 ): boolean {
   return isReplicated && runsElsewhere && leaveData !== false;

@@ -1,54 +1,54 @@
 import { orUnread } from "../../core/cluster/failed-calls.ts";
 import { acceptsDataLoss, acceptsDowntime } from "../../core/cluster/job-names.ts";
 import {
+  type BlockingLocalData,
   dataWarning,
-  type TiedData,
-  tiedDataWarning,
+  downNodeWarning,
   warningText,
 } from "../../core/data/advice.ts";
 import { finish, next } from "../../core/engine/engine.ts";
 import { outage } from "../../core/health/outage.ts";
-import { blockOnTiedData } from "../../core/nodes/availability.ts";
-import { readMovedData, readTiedData } from "../../core/nodes/tied-data.ts";
+import { blockOnLocalData } from "../../core/nodes/availability.ts";
+import { readLocalDataOfDownNode, readMovedData } from "../../core/nodes/local-data.ts";
 import { reportBlock } from "./blocked.ts";
 import { findings } from "./diagnose.ts";
-import { describeReboot, isAboutToReboot, isAlreadyKept, rebootOnce } from "./reboot.ts";
+import { describeReboot, isAboutToReboot, isAlreadyBlockedByData, rebootOnce } from "./reboot.ts";
 import { releaseSlotWhileBlocked, waitForObstacle } from "./replace.ts";
-import { forgetKeptForData, type HealPass, type HealStep, noteKeptForData } from "./state.ts";
+import { forgetBlockedByData, type HealPass, type HealStep, noteBlockedByData } from "./state.ts";
 import { isBreakerClosed } from "./trial.ts";
 
 /**
  * Keeps a down node whose local data no other replica has, after a reboot if that may help. The report waits for no slot, and uses
  * up no replacement of the breaker.
  */
-export const keepForData: HealStep = {
+export const checkLocalData: HealStep = {
   name: "check the data",
   async run(pass) {
-    const tied = await readTiedData(pass);
-    if (tied.length === 0) {
-      forgetKeptForData(pass);
+    const blocking = await readLocalDataOfDownNode(pass);
+    if (blocking.length === 0) {
+      forgetBlockedByData(pass);
       return next;
     }
     // A request waits until healing has ended.
-    const isGivenUp = (data: TiedData): boolean =>
+    const isGivenUp = (data: BlockingLocalData): boolean =>
       (data.isNeededForMajority ? acceptsDowntime : acceptsDataLoss)(pass.record.later ?? [], data);
-    if (pass.isReplacedOnRequest && tied.every(isGivenUp))
+    if (pass.isReplacedOnRequest && blocking.every(isGivenUp))
       return finish("to-be-replaced", `${findings(pass)}; a request has given its data up`);
-    if (!isAlreadyKept(pass) && (await isPartOfOutage(pass))) return next;
+    if (!isAlreadyBlockedByData(pass) && (await isPartOfOutage(pass))) return next;
     const rebooting = await rebootOnce(pass);
     if (rebooting) {
       // A service that runs without its data needs the owner, whether or not the host returns.
-      if (tied.some(({ state }) => state === "moved") && !isAboutToReboot(pass))
+      if (blocking.some(({ state }) => state === "moved") && !isAboutToReboot(pass))
         await reportBlock(
           pass,
-          warningText(tiedDataWarning(pass.nodeId, tied)),
+          warningText(downNodeWarning(pass.nodeId, blocking)),
           describeReboot(pass),
         );
       return (await releaseSlotWhileBlocked(pass)) ?? rebooting;
     }
-    const obstacle = blockOnTiedData(pass, tied);
+    const obstacle = blockOnLocalData(pass, blocking);
     await reportBlock(pass, obstacle.why, describeReboot(pass));
-    if (pass.mode === "act") noteKeptForData(pass);
+    if (pass.mode === "act") noteBlockedByData(pass);
     return (await releaseSlotWhileBlocked(pass)) ?? waitForObstacle(pass, obstacle);
   },
 };
