@@ -1,6 +1,7 @@
 import { AssumeRoleCommand, STSClient } from "@aws-sdk/client-sts";
 import { qualifierOf } from "../../core/contracts/config/account.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
+import { partitionOf } from "../../core/contracts/stored/introduction.ts";
 import { openClient } from "../../views/sources/aws.ts";
 import type { Stack } from "./assembly.ts";
 
@@ -35,12 +36,8 @@ export async function assumeLookupRole(
 ): Promise<Identity> {
   if (!stack?.lookupRole) return {};
 
-  const RoleArn = stack.lookupRole.replace(/\$\{AWS::Partition\}/, partitionOf(config));
+  const RoleArn = stack.lookupRole.replace(/\$\{AWS::Partition\}/, partitionOf(config.region));
   return assumeRole(RoleArn, "drover-plan");
-}
-
-export function partitionOf({ region }: Pick<Config, "region">): string {
-  return region.startsWith("cn-") ? "aws-cn" : region.startsWith("us-gov-") ? "aws-us-gov" : "aws";
 }
 
 /** The fields that determine the names of the bootstrap stack's resources. */

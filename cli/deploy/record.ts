@@ -6,9 +6,10 @@ import {
 } from "@aws-sdk/client-s3";
 import * as z from "zod";
 import type { Config } from "../../core/contracts/config/index.ts";
+import { partitionOf } from "../../core/contracts/stored/introduction.ts";
 import { UserError } from "../../views/errors.ts";
 import { openClient } from "../../views/sources/aws.ts";
-import { assumeRole, type Bootstrapped, bootstrapName, partitionOf } from "./cdk-roles.ts";
+import { assumeRole, type Bootstrapped, bootstrapName } from "./cdk-roles.ts";
 import { isDenied } from "./stack-status.ts";
 
 const DeploymentRecord = z.looseObject({
@@ -109,7 +110,7 @@ async function withS3Client<Result>(
     return await work(openClient(S3Client, options));
   } catch (error) {
     if (!isDenied(error)) throw error;
-    const role = `arn:${partitionOf(location)}:iam::${account}:role/${bootstrapName("file-publishing-role", location)}`;
+    const role = `arn:${partitionOf(location.region)}:iam::${account}:role/${bootstrapName("file-publishing-role", location)}`;
     const identity = await assumeRole(role, "drover-lease").catch((assumeError: unknown) =>
       Promise.reject(isDenied(assumeError) ? error : assumeError),
     );

@@ -15,13 +15,7 @@ import type {
   WatchItem,
 } from "../../core/contracts/stored/rotation-item.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
-import {
-  type Clock,
-  type Metrics,
-  PortError,
-  type Records,
-  type Within,
-} from "../../core/engine/ports/index.ts";
+import type { Clock, Metrics, Records, Within } from "../../core/engine/ports/index.ts";
 
 /** The dependencies of rotate-tokens: the configured rotations, Drover's own credentials to watch for expiry, and the ports. */
 export interface Rotator {
@@ -269,11 +263,6 @@ export type Credential = Readonly<NonNullable<RotationRecord["current"]>>;
 export type Delivery = NonNullable<Attempt["told"]>[number];
 /** The state of a delivery. Without a result it is pending. */
 export type Answer = Omit<Delivery, "consumers" | "nodeId" | "at">;
-
-/** Whether the server rejected the request, as opposed to being unavailable. */
-export function isRefusal(error: unknown): error is PortError {
-  return error instanceof PortError && (error.kind === "denied" || error.kind === "invalid");
-}
 
 export function newRecord(name: RotationName, kind: string): RotationRecord {
   return { name, kind, version: 0 };

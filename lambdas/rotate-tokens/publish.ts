@@ -1,15 +1,8 @@
 import { isDeepStrictEqual } from "node:util";
 import { again, finish, next } from "../../core/engine/engine.ts";
-import { PortError } from "../../core/engine/ports/index.ts";
+import { isRefusal, PortError } from "../../core/engine/ports/index.ts";
 import { listConsumers, restartDelivery } from "./delivery.ts";
-import {
-  type Credential,
-  isRefusal,
-  type Kind,
-  PlainText,
-  type TextForm,
-  type Value,
-} from "./ports.ts";
+import { type Credential, type Kind, PlainText, type TextForm, type Value } from "./ports.ts";
 import {
   hasCredential,
   makeCurrent,

@@ -10,7 +10,7 @@ import {
   probeJobId,
 } from "../../contracts/probe.ts";
 import { secondsBetween } from "../../contracts/util/time.ts";
-import { PortError } from "../../engine/ports/index.ts";
+import { isRefusal, PortError } from "../../engine/ports/index.ts";
 import type { ApiHttp } from "../http/api.ts";
 import { hasTimedOut, jobPath } from "./allocations.ts";
 import { readNode } from "./nodes.ts";
@@ -108,10 +108,6 @@ function refOf({ nodeId, job }: Omit<ProbeRun, "at">): JobRef {
 
 function groupOf({ at }: ProbeRun): string {
   return `run-${Math.floor(at.getTime() / 1_000)}`;
-}
-
-function isRefusal(error: unknown): error is PortError {
-  return error instanceof PortError && (error.kind === "denied" || error.kind === "invalid");
 }
 
 function cannotRun(why: string): { readonly kind: "cannot-run"; readonly why: string } {

@@ -85,6 +85,11 @@ export class ActionDenied extends PortError {
   }
 }
 
+/** Whether the server rejected the request, as opposed to being unavailable. */
+export function isRefusal(error: unknown): error is PortError {
+  return error instanceof PortError && (error.kind === "denied" || error.kind === "invalid");
+}
+
 /** Waits until all writes have settled, then throws the first error, if any. */
 export async function awaitAllSettled(writes: readonly Promise<unknown>[]): Promise<void> {
   await Promise.allSettled(writes);

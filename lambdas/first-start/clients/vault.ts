@@ -4,6 +4,7 @@ import type { ApiHttp } from "../../../core/clients/http/api.ts";
 import { readRaft } from "../../../core/clients/raft.ts";
 import type { VaultSession } from "../../../core/clients/vault/session.ts";
 import type { Config } from "../../../core/contracts/config/index.ts";
+import { partitionOf } from "../../../core/contracts/stored/introduction.ts";
 import { SNAPSHOT_POLICY } from "../../../core/contracts/stored/snapshots.ts";
 import { PortError } from "../../../core/engine/ports/index.ts";
 import type { FirstStartPorts, LoginPorts, Part, Settings, VaultServer } from "../ports.ts";
@@ -182,11 +183,6 @@ function loginOfDrover(http: ApiHttp, { name, account, region, vault }: Config):
     roleFor(role, "drover", VAULT_USERS),
     roleFor(SNAPSHOT_POLICY, SNAPSHOT_POLICY, ["snapshot-servers"]),
   ];
-}
-
-function partitionOf(region: string): string {
-  if (region.startsWith("cn-")) return "aws-cn";
-  return region.startsWith("us-gov-") ? "aws-us-gov" : "aws";
 }
 
 /**

@@ -15,15 +15,8 @@ import { VARIABLE_PATH } from "../../../core/clients/nomad/index.ts";
 import type { NomadVariable } from "../../../core/contracts/config/rotation.ts";
 import { InstanceId, type NodeId } from "../../../core/contracts/ids.ts";
 import { INSTANCE_TAG_KEY, instanceArn } from "../../../core/contracts/stored/introduction.ts";
-import { PortError } from "../../../core/engine/ports/index.ts";
-import {
-  isRefusal,
-  type Mirror,
-  PlainText,
-  type RotationPorts,
-  type TextForm,
-  type Value,
-} from "../ports.ts";
+import { isRefusal, PortError } from "../../../core/engine/ports/index.ts";
+import { type Mirror, PlainText, type RotationPorts, type TextForm, type Value } from "../ports.ts";
 import { parseValue } from "./secrets.ts";
 import type { AclSession } from "./sessions.ts";
 

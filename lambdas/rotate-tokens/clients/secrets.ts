@@ -9,8 +9,8 @@ import * as z from "zod";
 import { isNamed } from "../../../core/clients/aws/sdk.ts";
 import { secretError, stringOf } from "../../../core/clients/aws/secrets-manager.ts";
 import { findToken, tryParseJson } from "../../../core/clients/stored-token.ts";
-import { PortError } from "../../../core/engine/ports/index.ts";
-import { isRefusal, PlainText, type SecretVersions, type Value, type Versions } from "../ports.ts";
+import { isRefusal, PortError } from "../../../core/engine/ports/index.ts";
+import { PlainText, type SecretVersions, type Value, type Versions } from "../ports.ts";
 
 const SYSTEM = "secrets-manager";
 const CURRENT = "AWSCURRENT";

@@ -11,8 +11,9 @@ import {
   NOMAD_WITH_FOREIGN_TOKEN,
   type NomadOptions,
 } from "../../../core/clients/nomad/index.ts";
+import { isRefusal } from "../../../core/engine/ports/index.ts";
 import { KEYRING_CALLS } from "../kinds/gossip.ts";
-import { isRefusal, type TestResult } from "../ports.ts";
+import type { TestResult } from "../ports.ts";
 
 /** Calls to Consul or Nomad, with Drover's token or with another token. */
 export interface AclSession {

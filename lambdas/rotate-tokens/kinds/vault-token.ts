@@ -5,12 +5,11 @@ import type { VaultSession } from "../../../core/clients/vault/session.ts";
 import type { RotationName } from "../../../core/contracts/config/rotation.ts";
 import type { AttemptId } from "../../../core/contracts/stored/rotation-item.ts";
 import { addSeconds } from "../../../core/contracts/util/time.ts";
-import { type Clock, PortError } from "../../../core/engine/ports/index.ts";
+import { type Clock, isRefusal, PortError } from "../../../core/engine/ports/index.ts";
 import { testCredential } from "../clients/sessions.ts";
 import {
   type CredentialStatus,
   credentialStatus,
-  isRefusal,
   type Kind,
   type Review,
   type Value,

@@ -12,7 +12,7 @@ import {
   type EC2Client,
   type ResponseLaunchTemplateData,
 } from "@aws-sdk/client-ec2";
-import { GetParametersCommand, type SSMClient } from "@aws-sdk/client-ssm";
+import type { SSMClient } from "@aws-sdk/client-ssm";
 import { listGroups } from "../../../core/clients/aws/auto-scaling.ts";
 import { readImageDates, terminateInstances } from "../../../core/clients/aws/ec2.ts";
 import {
@@ -21,6 +21,7 @@ import {
   machineOf,
   templateOfInstance,
 } from "../../../core/clients/aws/outdated.ts";
+import { findParameter } from "../../../core/clients/aws/parameter-store.ts";
 import { readScalingGroup } from "../../../core/clients/aws/scaling-group.ts";
 import { sdkCall } from "../../../core/clients/aws/sdk.ts";
 import { PortError } from "../../../core/engine/ports/index.ts";
@@ -39,7 +40,7 @@ export function createImages(
       const [instances, launched, newest] = await Promise.all([
         listInstances(ec2, name),
         parameter && readTemplate(ec2, templateOf(group)).then((data) => data?.ImageId),
-        parameter && readParameter(ssm, parameter).then((id) => ifOwnedBy(owners, id, ec2)),
+        parameter && findParameter(ssm, parameter).then((id) => ifOwnedBy(owners, id, ec2)),
       ]);
       const machines = instances
         .map(machineOf)
@@ -123,11 +124,4 @@ async function readTemplate(
     ec2.send(new DescribeLaunchTemplateVersionsCommand({ LaunchTemplateId, Versions: [Version] })),
   );
   return found.LaunchTemplateVersions?.[0]?.LaunchTemplateData;
-}
-
-async function readParameter(ssm: SSMClient, name: string): Promise<string | undefined> {
-  const found = await sdkCall("ssm", "ssm:GetParameters", () =>
-    ssm.send(new GetParametersCommand({ Names: [name] })),
-  );
-  return found.Parameters?.[0]?.Value;
 }
