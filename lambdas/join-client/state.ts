@@ -102,6 +102,10 @@ export function notePassed(
   write(pass, { join: { [check]: pass.now } });
 }
 
+export function noteAdmissionDeferred(pass: JoinPass): void {
+  write(pass, { join: { admissionDeferredAt: pass.joining.admissionDeferredAt ?? pass.now } });
+}
+
 /** @param consulFailedAt undefined if the agent is alive, or an outage explains its failure. */
 export function noteConsulFailure(pass: JoinPass, consulFailedAt: Date | undefined): void {
   write(pass, { join: { consulFailedAt } });

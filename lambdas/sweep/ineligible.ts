@@ -30,7 +30,9 @@ export async function trackIneligible(
   const known = new Map(before?.nodes.map((each) => [each.nomadNodeId, each]));
   const all = [...survey.nodes]
     .flatMap(([id, nodes]) => (survey.members?.has(id) && (nodes.find(isReady) ?? nodes[0])) || [])
-    .filter(({ eligible, isUndecided }) => !eligible && !isUndecided)
+    .filter(({ eligible }) => !eligible)
+    // A new node is expected to be ineligible until its instance is in service.
+    .filter(({ isUndecided, instanceId }) => !isUndecided || inService(survey, instanceId))
     .filter(
       ({ id, lastDrain }) =>
         known.has(id) || lastDrain?.status !== "draining" || !lastDrain.meta[DRAIN_META_KEY],
@@ -57,9 +59,11 @@ export async function trackIneligible(
     const isSame =
       former?.holder === holder &&
       (holder !== "cordon" || !node.lastChange || former.since >= node.eligibilitySince);
-    const entry = isSame
-      ? former
-      : { instanceId, nomadNodeId: id, holder, since: node.eligibilitySince };
+    const start =
+      node.isAsRegistered && !node.lastDrain
+        ? { isUnadmitted: true, since: survey.at }
+        : { since: node.eligibilitySince };
+    const entry = isSame ? former : { instanceId, nomadNodeId: id, holder, ...start };
     known.set(id, {
       ...entry,
       ...(node.hasRejectedPlans && { hasRejectedPlans: true }),
@@ -77,7 +81,7 @@ export async function trackIneligible(
 
 const REPORT_AFTER_SECONDS = 3_600;
 
-/** Names each node once that somebody else has kept ineligible for an hour. @returns the state for the next sweep. */
+/** Names each node once that somebody else has kept ineligible for an hour, or that nobody has admitted. @returns the state for the next sweep. */
 export async function reportIneligible(
   survey: Survey,
   seen: IneligibleNodes | undefined,
@@ -137,6 +141,7 @@ function describe({
   nomadNodeId,
   holder,
   hasRejectedPlans,
+  isUnadmitted,
   since,
 }: Entry): Record<"why" | "command", string> {
   const effect =
@@ -145,6 +150,11 @@ function describe({
     return {
       why: `Nomad cordoned the node at ${formatTime(since)}, after it had rejected many plans for the node. ${effect}. Replace the node`,
       command: `drover run replace-nodes ${instanceId} --reason "plan rejections"`,
+    };
+  if (isUnadmitted)
+    return {
+      why: `the instance has been in service since ${formatTime(since)} or earlier, and its node has never been eligible. ${effect}. Replace the node, or make it eligible if it works`,
+      command: `nomad node eligibility -enable ${nomadNodeId}`,
     };
   const state =
     holder === "others"
