@@ -429,11 +429,14 @@ describe("drover deploy", () => {
     );
   });
 
-  it("goes ahead with a warning if it may not read the deployment", async () => {
-    const { code, stdout } = await deploy([], {
-      parameters: COMPLETE,
-      deployed: { unread: "not authorized" },
+  it("goes ahead only with a confirmation if it may not read the deployment", async () => {
+    const account = { parameters: COMPLETE, deployed: { unread: "not authorized" } };
+    expect(await deploy(["--yes"], account)).toMatchObject({
+      code: 1,
+      done: [],
+      stderr: expect.stringContaining("--confirm deployment"),
     });
+    const { code, stdout } = await deploy(["--confirm", "deployment"], account);
     expect([code, stdout]).toEqual([0, expect.stringContaining("The edits are not checked")]);
   });
 
