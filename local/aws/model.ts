@@ -52,6 +52,8 @@ export class AwsModel {
   }[] = [];
   /** The subscriptions of SNS topics, by the topic's ARN. */
   readonly topics = new Map<string, { SubscriptionArn: string; Endpoint: string }[]>();
+  /** The KMS keys of the encrypted ones. */
+  readonly topicKeys = new Map<string, string>();
   /** What the subscribers of those topics have received. */
   readonly mails: { at: Date; to: string; subject: string; text: string }[] = [];
   /** AWS Health. */

@@ -1,4 +1,8 @@
-import { ListSubscriptionsByTopicCommand, PublishCommand } from "@aws-sdk/client-sns";
+import {
+  GetTopicAttributesCommand,
+  ListSubscriptionsByTopicCommand,
+  PublishCommand,
+} from "@aws-sdk/client-sns";
 import type { Config } from "../../core/contracts/config/index.ts";
 import { deliveryOf, notifiedEmails } from "../../core/contracts/config/notifications.ts";
 import { AwsError } from "./context.ts";
@@ -9,7 +13,7 @@ import { type Api, operation, pageOf } from "./operations.ts";
 const PAGE = 2;
 
 /** SNS, as far as Drover uses it. Only confirmed subscribers get a message. */
-export function snsApi({ topics, mails, clock }: AwsModel): Api {
+export function snsApi({ topics, topicKeys, mails, clock }: AwsModel): Api {
   const subscriptionsOf = (topicArn = "") => {
     const all = topics.get(topicArn);
     if (!all) throw new AwsError("NotFound", "Topic does not exist", 404);
@@ -21,6 +25,11 @@ export function snsApi({ topics, mails, clock }: AwsModel): Api {
       operation(ListSubscriptionsByTopicCommand, ({ TopicArn, NextToken: token }) => {
         const { page, NextToken } = pageOf(subscriptionsOf(TopicArn), PAGE, token);
         return { Subscriptions: [...page], NextToken };
+      }),
+      operation(GetTopicAttributesCommand, ({ TopicArn }) => {
+        subscriptionsOf(TopicArn);
+        const KmsMasterKeyId = topicKeys.get(TopicArn);
+        return { Attributes: { TopicArn, ...(KmsMasterKeyId && { KmsMasterKeyId }) } };
       }),
       operation(PublishCommand, ({ TopicArn, Subject: subject = "", Message: text }) => {
         for (const { SubscriptionArn, Endpoint: to } of subscriptionsOf(TopicArn))

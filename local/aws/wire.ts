@@ -178,6 +178,8 @@ function toXmlContent(schema: NormalizedSchema, value: unknown): unknown {
     const name = String(of.getMergedTraits().xmlName ?? "member");
     return { [name]: value.map((item) => toXmlContent(of, item)) };
   }
+  if (schema.isMapSchema())
+    return { entry: Object.entries(value ?? {}).map(([key, each]) => ({ key, value: each })) };
   return schema.isStructSchema() ? toXml(schema, value) : value;
 }
 

@@ -1,7 +1,7 @@
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { afterAll, expect, it } from "vitest";
+import { afterAll, expect, it, onTestFinished } from "vitest";
 import { parse } from "yaml";
 import { startCliWorld } from "../helpers/cli.ts";
 import { drover } from "./in-process.ts";
@@ -64,6 +64,26 @@ it.each([
   world.cluster.aws.topics.set(topic, [...OTHERS, pending("O'Neil@example.com")]);
   const { text } = await run("doctor", { ...sections, notifications: undefined }, OTHERS);
   expect(text.split("\n").at(-1)).toMatch(expected);
+});
+
+it.each([
+  [{ alarms: { topicArn: TOPIC } }, "alias/aws/sns", /^wrong alarms: no alarm arrives.*$/],
+  [URGENT, "arn:aws:kms:eu-central-1:123456789012:alias/aws/sns", /^wrong urgent alarms: no alarm/],
+  [{ alarms: { topicArn: TOPIC } }, "alias/alarms", /^ok alarms: .*$/],
+  [{ notifications: { topicArn: TOPIC } }, "alias/aws/sns", /^ok notifications: .*$/],
+])("the doctor judges the topic of %j under the key %s", async (sections, key, expected) => {
+  const { topicKeys } = world.cluster.aws;
+  topicKeys.set(TOPIC, key);
+  onTestFinished(() => topicKeys.clear());
+  expect((await run("doctor", sections, OTHERS)).text).toMatch(expected);
+});
+
+it("a topic whose key can't be read is not ok", async () => {
+  const { faults } = world.cluster.aws;
+  faults.deny("sns:GetTopicAttributes");
+  onTestFinished(() => faults.heal());
+  const { text } = await run("doctor", { alarms: { topicArn: TOPIC } }, OTHERS);
+  expect(text).toMatch(/^could not check alarms: the key of/);
 });
 
 it("verify notices an unconfirmed subscription, and only warns if it may not look", async () => {
