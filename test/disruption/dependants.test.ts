@@ -1,7 +1,11 @@
 import { expect, test } from "vitest";
 import { JobBody, jobOf } from "../../core/clients/nomad/task-groups.ts";
 import { PLATFORM_NAMESPACE } from "../../core/contracts/config/platform.ts";
-import { describeRestarts, upstreamJobsIn } from "../../core/disruption/dependants.ts";
+import {
+  dependantsIn,
+  describeRestarts,
+  upstreamJobsIn,
+} from "../../core/disruption/dependants.ts";
 
 function groupOf(jobId: string, group: object, namespace = "default") {
   const body = JobBody.parse({ TaskGroups: [{ Name: "g", Count: 2, ...group }] });
@@ -68,6 +72,12 @@ test("the platform's Grafana may restart", () => {
 test("without a list of services, only a task group without services is known to restart nothing", () => {
   expect(describeRestarts(DB, undefined)).toContain("no current list");
   expect(describeRestarts(groupOf("worker", {}), undefined)).toBeUndefined();
+});
+
+test("a task group that the list lacks is not known to restart nothing", () => {
+  const dependants = dependantsIn([{ namespace: "default", jobId: "db", group: "g" }]);
+  expect(describeRestarts(DB, dependants)).toBeUndefined();
+  expect(describeRestarts(API, dependants)).toContain("no current list");
 });
 
 test("a long template takes no long time", () => {

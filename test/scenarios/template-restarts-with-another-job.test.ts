@@ -76,3 +76,18 @@ it.each(
   await clock.advance(1_200);
   expect(before.some((each) => !nomad.serves(each))).toBe(moves);
 });
+
+it.each(
+  gateRow([
+    ["stay if they were deployed just before the pool grew", 0, "restart", 0],
+    ["stay if they are ten minutes older", 600, "restart", 0],
+    ["move if their template restarts nothing", 0, "signal", 1],
+  ]),
+)("in rebalancing, replicas that list each other %s", async (_, ageSeconds, changeMode, moves) => {
+  const { nomad, clock } = await WholeCluster.deployed(SHIPPED.init());
+  nomad.registerJob({ ...API, count: 3, templates: readingApi(changeMode) });
+  await clock.advance(ageSeconds);
+  nomad.registerJob({ id: "peak", count: 3, distinctHosts: true });
+  await clock.advance(900);
+  expect(nomad.state.ofJob("default/api")).toHaveLength(3 + moves);
+});
