@@ -21,6 +21,8 @@ process.on("unhandledRejection", (error) => {
 });
 const { runDrover } = await import(program);
 await runDrover(process.argv.slice(2));
+// A request that the command has stopped waiting for, as to an AWS that is down, would keep the process alive.
+setTimeout(() => process.stdout.write("", () => process.exit()), 500).unref();
 
 function fail(message) {
   process.stderr.write(`drover: ${message}\n`);

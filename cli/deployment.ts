@@ -2,12 +2,14 @@ import { existsSync } from "node:fs";
 import { DynamoDBClient, paginateListTables } from "@aws-sdk/client-dynamodb";
 import { DynamoDBDocumentClient } from "@aws-sdk/lib-dynamodb";
 import { Option } from "commander";
+import type { Variables } from "../core/clients/http/variables.ts";
 import { readConfigFile, readOperatingConfigFile } from "../core/contracts/config/file.ts";
 import type { Config } from "../core/contracts/config/index.ts";
 import { ENVIRONMENT } from "../core/contracts/names.ts";
 import { quoted } from "../core/contracts/util/text.ts";
 import { UserError } from "../views/errors.ts";
 import { openClient } from "../views/sources/aws.ts";
+import { bindToDeployment } from "../views/sources/same-cluster.ts";
 import type { TableConnection } from "../views/sources/table.ts";
 import { regionOption } from "./aws-options.ts";
 import { findAccount, findRegion } from "./caller.ts";
@@ -34,6 +36,8 @@ export interface Deployment {
   readonly config?: Config;
   /** The table and the bus that options or environment variables name, unless they are ignored after a conflict. */
   readonly named: Names;
+  /** The shell's variables. Ask Nomad with these, which refuse the Nomad of another cluster. */
+  readonly variables: Variables;
   /** @throws {UserError} unless exactly one table belongs to the deployment. */
   table(): Promise<TableConnection>;
   /** @throws {UserError} if no configuration, option or variable names the bus. */
@@ -248,30 +252,32 @@ async function openConfigured(
   printDeployment(config.name, [file, region, ...describeNames(named)], variables);
   // Skip the account check for a bus ARN, which callers in other accounts use.
   if (access === "change" && !named.bus?.startsWith("arn:")) await checkAccount(config, file);
-  const { table, bus } = open(named, config.name);
+  const opened = open(named, config.name);
+  const table = async (): Promise<TableConnection> => {
+    // Another account can have a deployment of the same name.
+    if (access === "read" && !named.table) await checkAccount(config, file);
+    return opened.table();
+  };
   return {
+    ...opened,
     config,
     file,
-    named,
-    bus,
-    async table(): Promise<TableConnection> {
-      // Another account can have a deployment of the same name.
-      if (access === "read" && !named.table) await checkAccount(config, file);
-      return table();
-    },
+    table,
+    variables: bindToDeployment(variables, table, printContext),
   };
 }
 
 /** Opens the deployment that a table or a bus names, without a configuration. */
 function openNamed(named: Names): Deployment {
   const name = (named.bus && nameOfBus(named.bus)) || deploymentOfTable(named.table ?? "");
-  if (named.table || named.bus) printDeployment(name, describeNames(named), process.env);
-  return open(named, name);
+  const opened = open(named, name);
+  if (!named.table && !named.bus) return { ...opened, variables: process.env };
+  printDeployment(name, describeNames(named), process.env);
+  return { ...opened, variables: bindToDeployment(process.env, opened.table, printContext) };
 }
 
 /**
- * Tells a person at a terminal which deployment and which Nomad the command uses. Drover can't check that they belong together,
- * since `NOMAD_ADDR` is often a tunnel.
+ * Tells a person at a terminal which deployment and which Nomad the command uses.
  * @param sources what has selected the deployment.
  */
 function printDeployment(
@@ -305,7 +311,7 @@ export async function checkAccount({ account }: Config, file: string): Promise<b
  * The bus has the deployment's name, and the table's name begins with it. So the name of the deployment, the bus or the
  * table is enough to find the other two.
  */
-function open(named: Names, name: string | undefined): Deployment {
+function open(named: Names, name: string | undefined): Omit<Deployment, "variables"> {
   const throwUnnamed = (kind: keyof Names): never => {
     if (!named.table && !named.bus && !existsSync(DEFAULT_FILE)) {
       throw new UserError(

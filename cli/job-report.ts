@@ -41,12 +41,11 @@ interface JobReport {
 
 /** A source that can't be read is reported, and the others are shown. @param groups the job's task groups in a current list. */
 export async function readJobReport(
-  { config, table }: Deployment,
+  { config, table, variables }: Deployment,
   job: ServiceRow | BatchRow,
   groups: readonly ServiceRow[],
   range: Range,
 ): Promise<JobReport> {
-  const variables = process.env;
   const launchesRuns = "kind" in job && job.kind === "launcher";
   const [found, metrics, runs] = await Promise.all([
     askJobs(variables, (http) => readJobDetails(http, job)),

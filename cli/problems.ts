@@ -1,4 +1,5 @@
 import { readDataWarnings } from "../core/clients/aws/local-data.ts";
+import type { Variables } from "../core/clients/http/variables.ts";
 import type { Config } from "../core/contracts/config/index.ts";
 import { plain } from "../core/contracts/util/text.ts";
 import { UserError } from "../views/errors.ts";
@@ -28,8 +29,12 @@ interface Reading {
   readonly list: Promise<ProblemList>;
 }
 
-export function readWithConfig(config: Config, table: TableConnection): Reading {
-  const cluster = readOnlyCluster(config, table, process.env);
+export function readWithConfig(
+  config: Config,
+  table: TableConnection,
+  variables: Variables,
+): Reading {
+  const cluster = readOnlyCluster(config, table, variables);
   const list = readProblems(cluster);
   const services = list.then(() => {
     const { value, state } = cluster.sources.services;
@@ -41,7 +46,7 @@ export function readWithConfig(config: Config, table: TableConnection): Reading 
 
 /** Without a configuration, only the problems that are recorded in the DynamoDB table can be found. */
 export function readFromTable(table: TableConnection, now: Date): Reading {
-  const services = openServices({ table: async () => table }, process.env)();
+  const services = openServices({ table: async () => table }, {})();
   const list = Promise.all([
     services.catch(() => undefined),
     readUnfinished(table),

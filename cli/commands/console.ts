@@ -70,7 +70,14 @@ export async function openConsole(options: Options, variables: NodeJS.ProcessEnv
   // Loaded lazily, since the other commands do not need the console's libraries.
   const { startConsole } = await import("../../console/server/server.ts");
   return startConsole(
-    { config, table, bus, variables, isLocal: isLocal(variables), mayAct: options.act ?? false },
+    {
+      config,
+      table,
+      bus,
+      variables: deployment.variables,
+      isLocal: isLocal(variables),
+      mayAct: options.act ?? false,
+    },
     options.port ?? 0,
     (next) =>
       print(

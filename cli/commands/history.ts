@@ -2,6 +2,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { EC2Client } from "@aws-sdk/client-ec2";
 import { Command } from "commander";
 import { createInstanceReader } from "../../core/clients/aws/ec2.ts";
+import type { Variables } from "../../core/clients/http/variables.ts";
 import { InstanceId } from "../../core/contracts/ids.ts";
 import { explain, UserError } from "../../views/errors.ts";
 import { instanceIdOf } from "../../views/node-names.ts";
@@ -39,8 +40,9 @@ export function historyCommand(): Command {
 }
 
 async function history(given: string, options: Options): Promise<void> {
-  const connection = await (await findDeployment(options, "read")).table();
-  const name = await journalNameOf(given, connection);
+  const { table, variables } = await findDeployment(options, "read");
+  const connection = await table();
+  const name = await journalNameOf(given, connection, variables);
   const hasEntries = await follow(openJournals(connection, name), options, () =>
     printError(`there is no history of ${name} yet: waiting for its first entry`),
   );
@@ -54,11 +56,15 @@ async function history(given: string, options: Options): Promise<void> {
 }
 
 /** Resolves Nomad's id of a node, whole or short, to its instance. A name that has a journal of its own stays. */
-async function journalNameOf(name: string, connection: TableConnection): Promise<string> {
+async function journalNameOf(
+  name: string,
+  connection: TableConnection,
+  variables: Variables,
+): Promise<string> {
   if (!/^[\da-f]{8}(-[\da-f-]*)?$/.test(name)) return name;
   const pages = await Promise.all(openJournals(connection, name).map((journal) => journal.read()));
   if (pages.flat().length > 0) return name;
-  return instanceIdOf(name, process.env, async () => connection).catch((error: Error) => {
+  return instanceIdOf(name, variables, async () => connection).catch((error: Error) => {
     printError(explain(error));
     return name;
   });

@@ -19,7 +19,7 @@ import {
   titleOf,
 } from "../../views/sources/logs.ts";
 import { openStoredLogs, type StoredLine, sourceOf } from "../../views/sources/stored-logs.ts";
-import { checkAccount, configOption, findConfigured } from "../deployment.ts";
+import { type Configured, checkAccount, configOption, findConfigured } from "../deployment.ts";
 import { followLogs, POLL_MILLISECONDS, TAIL_BYTES } from "../follow-logs.ts";
 import { readPastTime } from "../input.ts";
 import { print, printError } from "../output.ts";
@@ -63,8 +63,9 @@ const THROTTLED_SECONDS = 10;
 const OVERLAP_SECONDS = 120;
 
 async function printLogs(job: string, options: Options): Promise<void> {
-  const { config, file } = await findConfigured(options, "read");
-  if (!config.platform?.logs) return printFromNomad(job, options, file);
+  const deployment = await findConfigured(options, "read");
+  const { config, file, variables } = deployment;
+  if (!config.platform?.logs) return printFromNomad(job, options, deployment);
   await checkAccount(config, file).catch(({ message }: Error) => printError(`warning: ${message}`));
   const stored = openStoredLogs(config, { namespace: options.namespace, job }, (text) =>
     printError(`skipped a line in an unknown format: ${text.slice(0, 200)}`),
@@ -107,7 +108,7 @@ async function printLogs(job: string, options: Options): Promise<void> {
     // A purged job still has stored lines, so ask Nomad whether the job exists only if there are none.
     if (
       groups.size === 0 &&
-      answered(await askLogs(process.env, (http) => isUnknownJob(http, job, options)))
+      answered(await askLogs(variables, (http) => isUnknownJob(http, job, options)))
     )
       reportUnknownJob(job, options);
   }
@@ -148,9 +149,13 @@ function reportUnknownJob(job: string, { namespace, follow }: Options): void {
   printError(`${text}: waiting for it`);
 }
 
-async function printFromNomad(job: string, options: Options, file: string): Promise<void> {
+async function printFromNomad(
+  job: string,
+  options: Options,
+  { file, variables }: Configured,
+): Promise<void> {
   const since = readPastTime("--since", options.since);
-  const result = await askLogs(process.env, (http) => readFromNomad(http, job, since, options));
+  const result = await askLogs(variables, (http) => readFromNomad(http, job, since, options));
   if (result.kind === "failed") throw result.error;
   if (result.kind === "said") return;
   throw new UserError(

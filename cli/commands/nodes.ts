@@ -1,5 +1,4 @@
 import { Command } from "commander";
-import type { Variables } from "../../core/clients/http/variables.ts";
 import { expandEntries } from "../../core/contracts/config/group-names.ts";
 import { ENVIRONMENT } from "../../core/contracts/names.ts";
 import { describeVolume } from "../../core/health/kept-volumes.ts";
@@ -71,7 +70,7 @@ Example:
 async function nodes(options: Options): Promise<void> {
   const deployment = await findDeployment(options, "read");
   const { config } = deployment;
-  const sources = await readSources(deployment, process.env);
+  const sources = await readSources(deployment);
   const inAws = new Set(answered(sources.autoScaling)?.map(({ group }) => group));
   const groups = options.group?.flatMap((name) => {
     const poolGroups = inAws.has(name) ? [] : groupsNamed(config, name);
@@ -175,10 +174,7 @@ function nodeJson({ node, group, instance, nomad, consul, record, disagreements 
  * Reads every configured source. Nomad is read last: a node whose Nomad id is already in Drover's records needs no
  * extra request to identify its instance.
  */
-async function readSources(
-  { config, named, table }: Deployment,
-  variables: Variables,
-): Promise<Sources> {
+async function readSources({ config, named, table, variables }: Deployment): Promise<Sources> {
   const [records, autoScaling, consul] = await Promise.all([
     config || named.table || named.bus
       ? ask(async () => readRecords(await table()))

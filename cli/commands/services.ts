@@ -1,4 +1,5 @@
 import { Command, Option } from "commander";
+import type { Variables } from "../../core/clients/http/variables.ts";
 import { jobName } from "../../core/cluster/job-names.ts";
 import type { Repair, ServiceRow } from "../../core/contracts/stored/services.ts";
 import { listed, plain } from "../../core/contracts/util/text.ts";
@@ -73,9 +74,9 @@ Examples:
 
 async function services(name: string | undefined, options: Options): Promise<void> {
   const deployment = await findDeployment(options, "read");
-  const all = await openServices(deployment, process.env)();
+  const all = await openServices(deployment, deployment.variables)();
   for (const note of all.notes) printError(note);
-  const batches = await readBatchRows(all, name);
+  const batches = await readBatchRows(all, name, deployment.variables);
   const ofNamespace = select([...all.services, ...(batches ?? [])], "namespace", options.namespace);
   const inScope = select(ofNamespace, "nodePool", options.pool);
   const found = name === undefined ? inScope : findJob(inScope, name, batches !== undefined);
@@ -109,11 +110,12 @@ type Row = ServiceRow | BatchRow;
 async function readBatchRows(
   { source, services }: Services,
   name: string | undefined,
+  variables: Variables,
 ): Promise<readonly BatchRow[] | undefined> {
   if (source !== "nomad") return undefined;
   const namesOf = (row: ServiceRow) => [uniqueName(row), `${row.namespace}/${row.jobId}`];
   if (name !== undefined && services.some((row) => namesOf(row).includes(name))) return [];
-  const answer = await askJobs(process.env, (http) =>
+  const answer = await askJobs(variables, (http) =>
     name === undefined ? readBatches(http) : findBatches(http, name),
   );
   const notes =

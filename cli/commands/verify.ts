@@ -1,4 +1,5 @@
 import { Command } from "commander";
+import type { Variables } from "../../core/clients/http/variables.ts";
 import type { Config } from "../../core/contracts/config/index.ts";
 import { runsGrafana } from "../../core/contracts/config/ingress-and-metrics.ts";
 import { UserError } from "../../views/errors.ts";
@@ -58,7 +59,10 @@ Exit codes:
 }
 
 async function verify(given: Omit<Options, "config"> & DeploymentOptions): Promise<void> {
-  const { config, file, named } = await findConfigured(given, given.disrupt ? "change" : "read");
+  const { config, file, named, variables } = await findConfigured(
+    given,
+    given.disrupt ? "change" : "read",
+  );
   const options = { ...given, ...named, config: file, isSimulated: isNomadModel(process.env) };
   if (options.isSimulated) printError(SIMULATED_NOTICE);
   if (options.isSimulated && config.vault?.login)
@@ -74,7 +78,7 @@ async function verify(given: Omit<Options, "config"> & DeploymentOptions): Promi
   await interruptibly("verify", async (signal) => {
     const run = new Verification(config, options, pool, signal);
     try {
-      await runChecks(run, report);
+      await runChecks(run, variables, report);
       if (!signal.aborted) report(await checkAlarmSubscribers(config));
     } finally {
       report(await runCheck(["clean-up", () => run.cleanUp()]));
@@ -86,9 +90,13 @@ async function verify(given: Omit<Options, "config"> & DeploymentOptions): Promi
 /**
  * Runs the checks in stages, concurrently within a stage. If the connection or the placement has failed, later checks are skipped.
  */
-async function runChecks(run: Verification, report: (found: Finding[]) => void): Promise<void> {
+async function runChecks(
+  run: Verification,
+  variables: Variables,
+  report: (found: Finding[]) => void,
+): Promise<void> {
   const stages: Readonly<Record<string, Check>>[] = [
-    { connection: checkConnection },
+    { connection: () => checkConnection(run, variables) },
     { placement: checkPlacement },
     checksOf(run),
     run.options.disrupt ? { replacement: checkReplacement } : {},

@@ -39,6 +39,7 @@ const REPEAT_SECONDS = 20;
 export class Drill extends Verification {
   declare readonly options: DrillOptions;
   readonly table: () => Promise<TableConnection>;
+  readonly variables: Configured["variables"];
   readonly withinSeconds: number;
   readonly autoScaling = openClient(AutoScalingClient);
   readonly ec2 = openClient(EC2Client);
@@ -53,7 +54,7 @@ export class Drill extends Verification {
 
   constructor(
     name: string,
-    { config, table }: Configured,
+    { config, table, variables }: Configured,
     options: DrillOptions,
     pool: string,
     signal: AbortSignal,
@@ -61,6 +62,7 @@ export class Drill extends Verification {
     super(config, options, pool, signal, `drover-drill-${name}`);
     this.#name = name;
     this.table = table;
+    this.variables = variables;
     this.withinSeconds = secondsOf(options.within);
   }
 

@@ -10,6 +10,7 @@ import {
   type ServerConnection,
   type ServerKind,
   VARIABLES,
+  type Variables,
 } from "../../core/clients/http/variables.ts";
 import { NOMAD } from "../../core/clients/nomad/index.ts";
 import { VAULT } from "../../core/clients/vault/session.ts";
@@ -21,6 +22,7 @@ import { clusterSecrets } from "../../core/contracts/stored/first-start.ts";
 import { oneLine } from "../../core/contracts/util/text.ts";
 import { explain, UserError } from "../../views/errors.ts";
 import { openClient } from "../../views/sources/aws.ts";
+import { requireSameCluster } from "../../views/sources/same-cluster.ts";
 import { findServer, NO_AWS_CLI, sessionArguments } from "../commands/connect.ts";
 import { readParameter } from "../commands/software.ts";
 import { checkAccount, withConfig } from "../deployment.ts";
@@ -36,17 +38,19 @@ const APIS = { nomad: NOMAD, consul: CONSUL, vault: VAULT };
  */
 export async function checkConnection(
   run: Verification,
+  variables: Variables,
   others: readonly ServerKind[] = ["vault"],
 ): Promise<Result> {
   const { config } = run;
   try {
     const nomad =
-      readServer("nomad", process.env) ?? (config.cluster ? undefined : configuredNomad(run));
+      readServer("nomad", variables) ?? (config.cluster ? undefined : configuredNomad(run));
     if (nomad) open(run, "nomad", nomad);
     for (const product of others) {
-      const server = nomad && readServer(product, process.env);
+      const server = nomad && readServer(product, variables);
       if (server) open(run, product, server);
     }
+    if (variables.NOMAD_ADDR) await requireSameCluster(variables, run.nomad);
     const where = nomad?.address ?? (await openThroughServer(run, others));
     const { length } = await listNodes(run);
     return ok(`Nomad answers at ${where}; eligible nodes in pool ${run.pool}: ${length}`);

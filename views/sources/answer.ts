@@ -1,4 +1,5 @@
-import { explain } from "../errors.ts";
+import { setTimeout as sleep } from "node:timers/promises";
+import { explain, UserError } from "../errors.ts";
 
 /**
  * The result of querying a data source: `said` has its data, `not-asked` means that the query was skipped, for example
@@ -22,6 +23,16 @@ export async function ask<Value>(read: () => Promise<Value>): Promise<Answer<Val
     if (!(error instanceof Error)) throw error;
     return { kind: "failed", error };
   }
+}
+
+/** Fails an answer that has not come in time. The query itself goes on. */
+export function askWithin<Value>(
+  seconds: number,
+  answer: Promise<Answer<Value>>,
+): Promise<Answer<Value>> {
+  const error = new UserError(`no answer within ${seconds} s`);
+  const timeout = sleep(seconds * 1_000, { kind: "failed", error } as const, { ref: false });
+  return Promise.race([answer, timeout]);
 }
 
 export function notAsked(variable: string): Answer<never> {

@@ -4,6 +4,7 @@ import { readServer, VARIABLES, type Variables } from "../../core/clients/http/v
 import { NOMAD } from "../../core/clients/nomad/index.ts";
 import { VAULT } from "../../core/clients/vault/session.ts";
 import { type Answer, ask, notAsked } from "./answer.ts";
+import { requireSameCluster } from "./same-cluster.ts";
 
 /** The servers, and the rights that a token needs to read their nodes, raft members and configuration. */
 const SERVERS = {
@@ -66,5 +67,8 @@ export async function askServer<Value>(
     },
     { query: kind === "nomad" && variables.NOMAD_REGION ? { region: variables.NOMAD_REGION } : {} },
   );
-  return ask(() => read(connection.http)).finally(() => connection.close());
+  return ask(async () => {
+    if (kind === "nomad") await requireSameCluster(variables, connection.http);
+    return read(connection.http);
+  }).finally(() => connection.close());
 }

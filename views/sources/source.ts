@@ -1,8 +1,7 @@
-import { setTimeout as sleep } from "node:timers/promises";
 import { oneLine } from "../../core/contracts/util/text.ts";
-import { explain, UserError } from "../errors.ts";
+import { explain } from "../errors.ts";
 import type { SourceState } from "../types.ts";
-import { type Answer, answered, ask } from "./answer.ts";
+import { type Answer, answered, ask, askWithin } from "./answer.ts";
 
 /** Without a timeout, the AWS SDK would wait forever on a connection that a sleeping laptop has lost. */
 const TIMEOUT_SECONDS = 30;
@@ -56,11 +55,7 @@ export class Source<Value> {
   }
 
   async #ask(): Promise<void> {
-    const error = new UserError(`no answer within ${TIMEOUT_SECONDS} s`);
-    const timeout = sleep(TIMEOUT_SECONDS * 1_000, { kind: "failed", error } as const, {
-      ref: false,
-    });
-    const answer = await Promise.race([this.#read(), timeout]);
+    const answer = await askWithin(TIMEOUT_SECONDS, this.#read());
     if (answer.kind === "said") [this.value, this.#answeredAt] = [answer.value, Date.now()];
     this.#answer = answer;
     this.#dueAt =
