@@ -33,6 +33,15 @@ it.each([
   expect(await mustKeepSystemJobs(passOf(story))).toBe(isKept);
 });
 
+it("behind a load balancer, a read that shows no system job yet does not stop the ingress", async () => {
+  expect(await mustKeepSystemJobs(passOf(), [])).toBe(true);
+});
+
+it("a cached group without the load balancer does not stop the ingress", async () => {
+  const group = async (_, age) => (age === "fresh" ? BALANCED : {});
+  expect(await mustKeepSystemJobs(passOf({ group }))).toBe(true);
+});
+
 it("a voluntary drain does not begin while its group can't be read", async () => {
   await expect(mustKeepSystemJobs(passOf({ group: throttled }))).rejects.toThrow("Rate exceeded");
 });

@@ -59,25 +59,13 @@ export const GROUP_INVARIANTS: Readonly<Record<string, Invariant>> = {
 function ingressStopped(world: World, broken: Broken): void {
   const { loadBalancer } = world.setting.asFound ?? {};
   if (!loadBalancer) return;
-  // The nodes with a drain that may stop the ingress, and has not done so yet.
-  const allowed = new Set<string>();
-  // The nodes whose ingress Nomad has stopped for such a drain or because they were down, and has not placed again.
-  const lost = new Set<string>();
-  world.cluster.nomad.onAllocationChange(({ job, nodeId, desiredStatus, clientStatus }) => {
-    if (job.id !== INGRESS.id) return;
-    if (clientStatus === "lost" || (desiredStatus === "stop" && allowed.delete(nodeId)))
-      lost.add(nodeId);
-    else if (desiredStatus === "run") lost.delete(nodeId);
-  });
   world.between.add((carryOut, name, [nodeId, request]) => {
     const id = name === "nomad.drain" && !request.ignoreSystemJobs && world.instanceOf(nodeId);
     if (!id || !world.group.members.get(id)?.target || world.touched.has(id)) return carryOut();
-    if (lost.has(nodeId)) return carryOut();
     const { rebalance, health } = world.setting;
     const mayKeep = request.meta[KEEP_INSTANCE_META_KEY] || [rebalance, health].includes("drain");
     const isAllowed = mayKeep && loadBalancer.healthCheckType === "EC2";
-    if (isAllowed) allowed.add(nodeId);
-    else if (!world.isTakenByEc2(id)) broken(`${id} is ${world.lifecycleState(id)}`);
+    if (!isAllowed && !world.isTakenByEc2(id)) broken(`${id} is ${world.lifecycleState(id)}`);
     return carryOut();
   });
 }

@@ -1,6 +1,5 @@
 // An exception of an invariant applies only while its reason holds.
 import { describe, expect, it } from "vitest";
-import { KEEP_INSTANCE_META_KEY } from "../../core/contracts/names.ts";
 import { isFallback } from "../../core/contracts/stored/node-item.ts";
 import { INGRESS } from "../helpers/load-balancer.ts";
 import { ask } from "../helpers/runbooks.ts";
@@ -90,56 +89,11 @@ describe("a drain of a registered target's system jobs", () => {
     },
   };
   const goesDown = ({ cluster }, node) => cluster.nomad.stopAgent(node.id);
-  const returns = (world, node) => {
-    goesDown(world, node);
-    world.later(35, () => world.cluster.nomad.startAgent(node.id));
-  };
 
   it.each([
-    ["is excused while the node is down", goesDown, ["stop"], 0],
-    [
-      "is excused if the node has returned with a cordon",
-      (world, node) => {
-        returns(world, node);
-        world.cluster.nomad.writes.setEligibility(node, false);
-      },
-      ["stop"],
-      0,
-    ],
-    ["is a breach if the ingress runs", () => undefined, ["run"], 1],
-    [
-      "is a breach if Nomad has replaced a lost ingress",
-      (world, node) => {
-        returns(world, node);
-        // The lost ingress holds the static port until its task has stopped.
-        world.later(55, () => world.cluster.nomad.evaluateNode(node));
-      },
-      ["stop", "run"],
-      1,
-    ],
-    [
-      "is excused if an earlier drain that keeps the instance has stopped the ingress",
-      (world, node) => {
-        const drain = { deadlineNanoseconds: -1, ignoreSystemJobs: false };
-        const meta = { [KEEP_INSTANCE_META_KEY]: "true" };
-        void showCall(world, "nomad.drain", node.id, { ...drain, meta });
-        world.later(1, () => world.cluster.nomad.writes.drain(node, drain, { meta }));
-      },
-      ["stop"],
-      0,
-    ],
-    [
-      "is a breach if an earlier drain has stopped the ingress",
-      ({ cluster }, node) =>
-        cluster.nomad.writes.drain(
-          node,
-          { deadlineNanoseconds: -1, ignoreSystemJobs: false },
-          { meta: null },
-        ),
-      ["stop"],
-      1,
-    ],
-  ])("%s", async (_, change, desiredStatuses, count) => {
+    ["is a breach if the ingress runs", () => undefined, ["run"]],
+    ["is a breach while the node is down, since it may return", goesDown, ["stop"]],
+  ])("%s", async (_, change, desiredStatuses) => {
     let atDrain: unknown;
     const breaches = await breachesOf(
       "no drain stops the ingress of a registered target",
@@ -159,7 +113,7 @@ describe("a drain of a registered target's system jobs", () => {
       },
     );
     expect(atDrain).toEqual({ isTarget: true, desiredStatuses });
-    expect(breaches).toHaveLength(count);
+    expect(breaches).toHaveLength(1);
   });
 });
 
