@@ -20,7 +20,11 @@ import { keptMountsOf, volumePath } from "../../core/contracts/config/volumes.ts
 import { AWSLOGS_STREAM } from "../../core/contracts/log-streams.ts";
 import { SERVERS_TAG } from "../../core/contracts/names.ts";
 import { KEPT_MOUNTS_META } from "../../core/contracts/stored/local-data.ts";
-import { compareVersions, TRACKED_JOB_VERSIONS } from "../../core/contracts/versions.ts";
+import {
+  compareVersions,
+  DEPLOYMENT_GC,
+  TRACKED_JOB_VERSIONS,
+} from "../../core/contracts/versions.ts";
 import { installedVersions } from "./software.ts";
 import { VOLUME_CLAIM_GC } from "./volume-claims.ts";
 
@@ -234,6 +238,7 @@ function nomadServer(deployment: Deployment) {
       job_tracked_versions: TRACKED_JOB_VERSIONS.drover,
       // A client with an expired identity can return only while the servers have its node. Drover purges ended instances.
       node_gc_threshold: "720h",
+      deployment_gc_threshold: DEPLOYMENT_GC.threshold,
       ...VOLUME_CLAIM_GC,
       oidc_issuer: issuerOf(deployment),
       client_introduction: {

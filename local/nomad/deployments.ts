@@ -25,11 +25,6 @@ interface Deployment {
 
 /** Nomad's collector runs this often. */
 const COLLECTION_SECONDS = 300;
-/**
- * `deployment_gc_threshold`, from a deployment's `ModifyTime` on. Before 2.0.5, Nomad leaves that
- * field empty when a deployment ends.
- */
-const THRESHOLD_SECONDS = 3_600;
 
 /** The deployments of each service (`nomad/deploymentwatcher`). */
 export class Deployments {
@@ -130,7 +125,8 @@ export class Deployments {
     this.#awaitingCollection.add(jobKey(job));
     this.#state.clock.in(COLLECTION_SECONDS, () => {
       this.#awaitingCollection.delete(jobKey(job));
-      const thresholdSeconds = this.#state.isAtLeast("2.0.5") ? THRESHOLD_SECONDS : 0;
+      // The threshold counts from `ModifyTime`, which earlier releases leave empty when a deployment ends.
+      const thresholdSeconds = this.#state.isAtLeast("2.0.5") ? this.#state.deploymentGcSeconds : 0;
       this.collectGarbage(groupsOf(job).map(groupKey), thresholdSeconds);
       for (const spared of this.versionsOf(job)) this.#collectSoon(spared);
     });

@@ -56,6 +56,7 @@ export class Drainer {
     if (node.eligible === eligible) return;
     const word = eligible ? "eligible" : "ineligible";
     this.#state.updateNode(node, { eligible }, `Node marked as ${word} for scheduling`);
+    if (eligible) this.#scheduler.nodeChanged(node.id);
     if (takesWork(node)) this.#scheduler.nodeTakesWork();
   }
 
@@ -71,6 +72,7 @@ export class Drainer {
     const forceAt = seconds > 0 ? plusSeconds(now, seconds) : null;
     const drain = spec && { ...spec, startedAt: before?.startedAt ?? now, forceAt };
     const eligible = drain ? false : by.markEligible || node.eligible;
+    const isUncordon = eligible && !node.eligible;
     if (drain || before) {
       const last = before && node.lastDrain;
       const lastDrain: ModelLastDrain = {
@@ -84,6 +86,7 @@ export class Drainer {
     } else this.#state.updateNode(node, { eligible });
     if (!drain) this.forget(node.id);
     else if (!before || !isSameStrategy(before, drain)) this.#watch(node);
+    if (isUncordon) this.#scheduler.nodeChanged(node.id);
     if (takesWork(node)) this.#scheduler.nodeTakesWork();
   }
 

@@ -122,7 +122,7 @@ export class Scheduler {
     }
   }
 
-  /** A node is silent, down, gone or back. Nobody looks at sysbatch jobs then (hashicorp/nomad#23858). */
+  /** A node is silent, down, gone, back or eligible again. Nobody looks at sysbatch jobs then (hashicorp/nomad#23858). */
   nodeChanged(nodeId: string): void {
     for (const allocation of this.#state.onNode(nodeId)) {
       const { job } = allocation;

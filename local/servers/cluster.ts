@@ -4,7 +4,12 @@ import type { MetricName } from "../../core/contracts/names.ts";
 import { caParameter } from "../../core/contracts/stored/certificates.ts";
 import { clusterSecrets } from "../../core/contracts/stored/first-start.ts";
 import { MACHINES_POLICY } from "../../core/contracts/stored/introduction.ts";
-import { TRACKED_JOB_VERSIONS, type Versions } from "../../core/contracts/versions.ts";
+import { secondsOf } from "../../core/contracts/util/time.ts";
+import {
+  DEPLOYMENT_GC,
+  TRACKED_JOB_VERSIONS,
+  type Versions,
+} from "../../core/contracts/versions.ts";
 import type { Surroundings } from "../../lambdas/runtime/compose.ts";
 import type { Group, GroupInput } from "../aws/auto-scaling/group.ts";
 import { createNotificationTopic } from "../aws/sns.ts";
@@ -66,6 +71,7 @@ export class ServerCluster extends ModelCluster {
     };
     this.servers = new ServerMachines(this.aws, this.config, options.versions);
     this.nomad.state.trackedVersions = TRACKED_JOB_VERSIONS.drover;
+    this.nomad.state.deploymentGcSeconds = secondsOf(DEPLOYMENT_GC.threshold);
     this.#putCredentials();
     const models = modelSurroundings(this, this.table);
     const surroundings = surround({

@@ -44,7 +44,14 @@ const CONTRACTS = real(
   "succeeded-runs",
   "job-details",
 );
-const SERVERS = real("servers", "long-outage", "found-servers", "dead-server", "purged-client");
+const SERVERS = real(
+  "servers",
+  "long-outage",
+  "found-servers",
+  "dead-server",
+  "purged-client",
+  "withdrawn-release",
+);
 const BACKUP = real("backup");
 const BOOTED = real("cluster", "platform", "allow-lists");
 const TOOLS = real(

@@ -40,8 +40,7 @@ export function bindToDeployment(
   let hasTold = false;
 
   async function readStored(): Promise<void> {
-    const { documents, table: name } = await table();
-    stored = (await createServicesRecord(documents, name).get("services"))?.list;
+    stored = (await createServicesRecord(await table()).get("services"))?.list;
   }
 
   const judge: Check = async (nomad) => {

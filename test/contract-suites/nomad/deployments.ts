@@ -160,6 +160,28 @@ export function deploymentsContract(cluster: () => Cluster): void {
       await until(async () => (await nomad().latestDeployment(job.ref))?.version === 1);
     });
 
+    test("an uncordon evaluates its node's jobs, and so deploys a collected failure again", async () => {
+      const id = "contract-uncordoned-release";
+      const job = jobOf({ id, update: { Canary: 1 } });
+      const version = async () => (await nomad().latestDeployment(job.ref))?.version;
+      await job.register();
+      await job.deployed(0);
+      const [{ nodeId }] = await job.copies();
+      await job.register({ image: "2" });
+      await until(async () => (await job.copies()).length === 2);
+      const { ID } = await get(`/v1/job/${id}/deployment`);
+      await operator(cluster(), "POST", `/v1/deployment/fail/${ID}`, {});
+      await until(async () => {
+        await operator(cluster(), "PUT", "/v1/system/gc");
+        return (await version()) !== 1;
+      });
+      await nomad().setEligibility(nodeId, false);
+      await pass(2);
+      expect(await version()).toBe(0);
+      await nomad().setEligibility(nodeId, true);
+      await until(async () => (await version()) === 1);
+    });
+
     test("a version stays stable after its successful deployment is collected, and its replacements get no deployment", async () => {
       const id = "contract-collected-success";
       const job = jobOf({ id, update: {} });

@@ -184,10 +184,13 @@ export async function startMachines(
   const root = await mkdtemp(join(tmpdir(), `drover-${kind}-`));
   const life = { from: new Date(Date.now() - 60_000), seconds: YEAR_SECONDS };
   const authority = await newAuthority("cluster", life);
+  const caFile = join(root, "ca.pem");
+  await writeFile(caFile, authority.certificate);
   const running: Running[] = [];
   const machines = {
     /** The CA of their certificates. */
     ca: authority.certificate,
+    caFile,
     /** With which the machines are asked. */
     token: undefined as string | undefined,
     start,

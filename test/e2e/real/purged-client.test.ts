@@ -5,79 +5,19 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { expect, onTestFinished, test } from "vitest";
-import { Cluster, serversName } from "../../../core/contracts/config/cluster.ts";
-import { Pool } from "../../../core/contracts/config/pools.ts";
-import { clientAgents, serverAgents } from "../../../infra/machines/agents.ts";
-import { documentedPolicy } from "../../../local/hcl.ts";
 import { LocalConfig } from "../../../local/stack/config.ts";
 import { startLocalStack } from "../../../local/stack/stack.ts";
 import { watchAlarms } from "../../helpers/alarms.ts";
-import { ADDRESSES, NOMAD, startMachines, untilAnswer } from "../machinery/loopback.ts";
-import { ACCOUNT, REGION } from "../machinery/processes.ts";
-import { isAtLeast, program } from "../machinery/programs.ts";
+import { isAtLeast } from "../machinery/programs.ts";
+import { startShippedNomad } from "../world/shipped-nomad.ts";
 
-const pool = { name: "default", instanceTypes: ["m7g.large"], minSize: 4, maxSize: 4 };
-const cluster = Cluster.parse({ servers: { count: 3 }, pools: [pool] });
-const deployment = { name: "test", account: ACCOUNT, region: REGION, cluster };
 const INSTANCES = [1, 2, 3, 4].map((n) => `i-0000000000000c00${n}`);
 const ZONE = INSTANCES.slice(0, 2);
-
-/** Three servers, and an eligible client for each instance. */
-async function startNomad() {
-  const machines = await startMachines(deployment, NOMAD, program("nomad"), {
-    server: serverAgents(deployment),
-    client: clientAgents(deployment, Pool.parse(pool)),
-  });
-  onTestFinished(() => machines.stop());
-  const until = <Value>(what: string, look: () => Promise<Value | false>) =>
-    untilAnswer(what, look, machines.log);
-  const servers = await Promise.all(
-    [0, 1, 2].map((n) => machines.start(`i-0000000000000a00${n}`, ADDRESSES[n])),
-  );
-  let [follower] = servers;
-  async function ask(path: string, body?: object) {
-    const answer = await until(path, async () => {
-      const attempt = await follower.ask(body ? "PUT" : "GET", `/v1/${path}`, body);
-      return attempt.status === 200 && attempt;
-    });
-    return answer.body;
-  }
-  machines.token = (await ask("acl/bootstrap", {})).SecretID;
-  const clients = new Map();
-  for (const [index, NodeName] of INSTANCES.entries()) {
-    const introduced = { NodeName, NodePool: pool.name, TTL: "5m" };
-    const { JWT } = await ask("acl/identity/client-introduction-token", introduced);
-    const files = {
-      "opt/nomad/data/client/intro_token.jwt": JWT,
-      "etc/nomad.d/95-instance.json": JSON.stringify({
-        client: { enabled: true, meta: { instance_id: NodeName } },
-      }),
-    };
-    const address = ADDRESSES[0].replace(/\d+$/, `${31 + index}`);
-    clients.set(NodeName, await machines.start(NodeName, address, files));
-    const { ID } = await until(NodeName, async () =>
-      (await ask("nodes")).find(({ Name, Status }) => Name === NodeName && Status === "ready"),
-    );
-    await ask(`node/${ID}/eligibility`, { Eligibility: "eligible" });
-  }
-  const { Servers } = await until("three voters", async () => {
-    const raft = await ask("operator/raft/configuration");
-    return raft.Servers.filter(({ Voter }) => Voter).length === 3 && raft;
-  });
-  const { Address } = Servers.find(({ Leader }) => Leader);
-  const leader = servers.find(({ address }) => Address.startsWith(`${address}:`));
-  follower = servers.find((each) => each !== leader);
-  await ask("acl/policy/drover", { Name: "drover", Rules: documentedPolicy("nomad-drover") });
-  const { SecretID: token } = await ask("acl/token", { Type: "client", Policies: ["drover"] });
-  const tls = { ca: machines.ca, serverName: serversName(deployment.name) };
-  const connection = { address: `https://${follower.address}:4646`, token, tls };
-  return { ask, until, leader, clients, connection };
-}
 
 test("the purged nodes of a zone are back within three minutes, without an alarm", async () => {
   const root = await mkdtemp(join(tmpdir(), "drover-purged-"));
   onTestFinished(() => rm(root, { recursive: true }));
-  const { ask, until, leader, clients, connection } = await startNomad();
+  const { ask, until, leader, clients, connection } = await startShippedNomad(INSTANCES);
   const script = 'while [ -d "$0" ]; do echo $NOMAD_ALLOC_ID >>"$0/beats"; sleep 1; done';
   const Config = { command: "/bin/sh", args: ["-c", script, root] };
   const Tasks = [{ Name: "t", Driver: "raw_exec", Config }];
