@@ -1,4 +1,5 @@
-import type { JobRef } from "../cluster/ports/workloads.ts";
+import { type JobRef, type Replica, STICKY_DISK } from "../cluster/ports/workloads.ts";
+import type { Service } from "../cluster/services.ts";
 import type { DisruptionPolicy } from "../contracts/config/disruption.ts";
 import type { LocalData } from "../contracts/stored/local-data.ts";
 import { localDataOf } from "./task-group.ts";
@@ -46,14 +47,18 @@ export function localDataLostAfterDrain(
   return localDataLossOf(entries, { policy, isDrained: true }).items;
 }
 
+/** Leaves out sticky and migrating disks, and the entries that have nothing else. */
+export function withoutEphemeralDisks(entries: readonly LocalData[]): LocalData[] {
+  return entries
+    .map((each) => ({ ...each, localData: each.localData.filter((it) => it !== STICKY_DISK) }))
+    .filter(({ localData }) => localData.length > 0);
+}
+
 /**
- * Whether healing may delete a replica's data with its failing or down node, since another replica has the same. A job says with
- * `drover_leave_data = "false"` that its replicas differ, as shards do.
- * @param runsElsewhere the task group has a replica on another node.
+ * Whether a failing node may end with the ephemeral disks of its replicas, for which Nomad promises nothing: another replica serves,
+ * and the job's `meta` does not object. A replacement of the node's own replicas is no other replica.
  */
-export function isRedundant(
-  { isReplicated, leaveData }: Pick<LocalData, "isReplicated" | "leaveData">,
-  runsElsewhere: boolean,
-): boolean {
-  return isReplicated && runsElsewhere && leaveData !== false;
+export function mayLoseEphemeralDisks({ group, healthy, own }: Service): boolean {
+  const isOther = ({ name }: Replica): boolean => !own.some((each) => each.name === name);
+  return group.overrides.leaveData !== false && healthy.some(isOther);
 }

@@ -1,11 +1,16 @@
 import { isDownOrDisconnected } from "../cluster/identity.ts";
 import { acceptsDataLoss } from "../cluster/job-names.ts";
-import { type JobRef, STICKY_DISK } from "../cluster/ports/workloads.ts";
-import { isSameGroup, readService } from "../cluster/services.ts";
+import type { JobRef } from "../cluster/ports/workloads.ts";
+import { type GroupRef, isRunning, isSameGroup, readService } from "../cluster/services.ts";
 import type { LocalData } from "../contracts/stored/local-data.ts";
-import type { BlockingLocalData } from "../data/advice.ts";
-import { localDataOnInstance } from "../data/inventory.ts";
-import { type Exemptions, isRedundant, type LocalDataLoss, localDataLossOf } from "../data/loss.ts";
+import type { BlockingGroup } from "../data/advice.ts";
+import { groupKey, localDataOnInstance } from "../data/inventory.ts";
+import {
+  type Exemptions,
+  type LocalDataLoss,
+  localDataLossOf,
+  withoutEphemeralDisks,
+} from "../data/loss.ts";
 import { lacksMajorityWithout } from "../data/quorum.ts";
 import { withoutKeptData } from "../data/task-group.ts";
 import { PortError } from "../engine/ports/index.ts";
@@ -69,47 +74,51 @@ export function isLossAccepted({ record }: { readonly record: NodeRecord }, job:
 }
 
 /**
- * The data for which healing keeps a down node, which may only be cut off. docs/reference/data-rules.md has the rule.
+ * The task groups for which healing keeps a down node, which may only be cut off. docs/reference/data-rules.md has the rule.
  * @throws {PortError} if that can't be told.
  */
-export async function readLocalDataOfDownNode(pass: Pass): Promise<BlockingLocalData[]> {
+export async function readBlockersOfDownNode(pass: Pass): Promise<BlockingGroup[]> {
   const { reboot, keptForDataAt, blockReportedAt } = pass.record.progress.heal ?? {};
   const wasBlocked = Boolean(reboot ?? keptForDataAt ?? blockReportedAt);
   const isDown = !pass.node || isDownOrDisconnected(pass.node);
   if (!isDown && !wasBlocked) return [];
   // The services of a kept volume are down until the node is replaced.
   if (pass.policies.disruption.keptMounts?.length) return [];
-  const entries = (await readLocalDataLossAfterDrain(pass)).items
-    .map((each) => ({ ...each, localData: each.localData.filter((it) => it !== STICKY_DISK) }))
-    .filter(({ localData }) => localData.length > 0);
+  const entries = withoutEphemeralDisks((await readLocalDataLossAfterDrain(pass)).items);
   const members = isDown ? await readNeededMembers(pass) : [];
   if (entries.length + members.length === 0) return [];
   // By default Auto Scaling ignores the check of EBS volumes, and those can recover.
   const { system, instance } = (await pass.ports.compute.status(pass.instanceId)) ?? {};
   const isImpaired = system === "impaired" || instance === "impaired";
-  // Auto Scaling replaces an impaired host anyway. A host that healing has spared is left to that decision: a check can fail during a reboot,
-  // Drover's or the owner's, and still fail when the node is ready again.
+  // Auto Scaling replaces an impaired host anyway. A host that healing has spared is left to that decision: a check can fail
+  // during a reboot, Drover's or the owner's, and still fail when the node is ready again.
   const isBlocking = isImpaired ? wasBlocked : isDown;
   if (!isBlocking) return [];
-  const sole = await readSoleCopies(pass, entries);
-  return [...sole, ...members.filter((each) => !sole.some((it) => isSameGroup(it, each)))];
+  return [
+    ...(await withOtherReplicas(pass, entries)),
+    ...members.filter((member) => !entries.some((each) => isSameGroup(each, member))),
+  ];
 }
 
 /**
- * The data on a down node whose task groups have no majority without it. The tasks outlive their agent, so the replicas may still
- * serve, as long as some source hears the host.
+ * The task groups on a down node that have no majority without it. The tasks outlive their agent, so the replicas may still serve,
+ * as long as some source hears the host.
  */
-export async function readNeededMembers(pass: Pass): Promise<BlockingLocalData[]> {
+export async function readNeededMembers(pass: Pass): Promise<BlockingGroup[]> {
+  const { node } = pass;
   const { items } = await readLocalDataLoss(pass, { isDrained: true });
-  const judged = items
-    .filter((data) => data.state === "in-use" && !isAccepted(pass, data))
-    .map(async (data): Promise<BlockingLocalData[]> => {
-      const service = await readService(pass, data).catch(ifDenied);
-      if (!service || service === "denied") return [];
-      const isNeeded = lacksMajorityWithout([pass.node?.id], service, pass.policies.disruption);
-      return isNeeded ? [{ ...data, isNeededForMajority: true }] : [];
-    });
-  const members = (await Promise.all(judged)).flat();
+  // The inventory has no CSI volumes.
+  const withVolume = (node ? await readAllocations(pass, node.id) : []).filter(
+    (each) =>
+      each.jobType === "service" &&
+      each.outline.hasExclusiveCsiVolume &&
+      (isRunning(each) || each.clientStatus === "lost"),
+  );
+  const present = [...items.filter(({ state }) => state === "in-use"), ...withVolume];
+  const groups = [...new Map(present.map((each) => [groupKey(each), each])).values()]
+    .filter((each) => !isAccepted(pass, each))
+    .map(({ namespace, jobId, group }) => ({ namespace, jobId, group, localData: [] }));
+  const members = (await withOtherReplicas(pass, groups)).filter((each) => each.lacksMajority);
   return members.length > 0 && (await isHostHeard(pass)) ? members : [];
 }
 
@@ -117,30 +126,27 @@ export async function readNeededMembers(pass: Pass): Promise<BlockingLocalData[]
 export async function readMovedData(pass: Pass): Promise<LocalData[]> {
   const { items } = await readLocalDataLossAfterDrain(pass);
   const unused = items.filter(({ state }) => state !== "in-use");
-  return (await readSoleCopies(pass, unused)).filter(({ state }) => state === "moved");
+  return (await withOtherReplicas(pass, unused)).filter(({ state }) => state === "moved");
 }
 
-/**
- * Leaves out the data that another replica has too, and what a stopped job had left earlier. Marks data as `moved` if all
- * replicas of its task group run elsewhere.
- */
-async function readSoleCopies(pass: Pass, entries: readonly LocalData[]): Promise<LocalData[]> {
-  const judged = entries.map(async (data): Promise<LocalData[]> => {
-    const unlessLeft: LocalData[] = data.state === "left" ? [] : [{ ...data, state: "left" }];
-    const service = await readService(pass, data).catch(ifDenied);
-    // A namespace that the token can't read would otherwise keep its down nodes for ever.
-    if (service === "denied") return data.leaveData === false ? unlessLeft : [];
-    // An owner who stops the job has not given its data up.
-    if (!service) return unlessLeft;
-    const elsewhere = service.responding.filter(({ nodeId }) => nodeId !== pass.node?.id).length;
-    if (isRedundant(data, elsewhere > 0)) return [];
+/** Adds what the replicas on other nodes show: the state is `moved` if all replicas of the task group run there. */
+function withOtherReplicas<Entry extends GroupRef>(
+  pass: Pass,
+  entries: readonly Entry[],
+): Promise<(Entry & Pick<BlockingGroup, "state" | "lacksMajority">)[]> {
+  const nodeId = pass.node?.id;
+  const judged = entries.map(async (entry) => {
+    const service = await readService(pass, entry).catch(ifDenied);
+    if (!service) return { ...entry, state: "left", lacksMajority: false } as const;
+    const elsewhere = service.responding.filter((each) => each.nodeId !== nodeId).length;
     const hasMoved = elsewhere > 0 && elsewhere >= service.group.count;
-    return [{ ...data, state: hasMoved ? "moved" : "left" }];
+    const lacksMajority = lacksMajorityWithout([nodeId], service, pass.policies.disruption);
+    return { ...entry, state: hasMoved ? "moved" : "left", lacksMajority } as const;
   });
-  return (await Promise.all(judged)).flat();
+  return Promise.all(judged);
 }
 
-function ifDenied(error: unknown): "denied" {
-  if (error instanceof PortError && error.kind === "denied") return "denied";
+function ifDenied(error: unknown): undefined {
+  if (error instanceof PortError && error.kind === "denied") return undefined;
   throw error;
 }

@@ -20,8 +20,3 @@ export function tagDisks(scope: Construct, config: Config): may.Permissions {
     }),
   );
 }
-
-/** Reading whether an instance's type has instance store, which Recycle Bin does not keep. */
-export function findInstanceStore(config: Config): may.Permissions {
-  return hasRecycleBin(config) ? may.describe("ec2:DescribeInstanceTypes") : may.NOTHING;
-}

@@ -10,7 +10,6 @@ import { cordon, liftingCordon } from "./cordon.ts";
 import { diagnose } from "./diagnose.ts";
 import { explainDisk } from "./disk.ts";
 import { failBack, failOver } from "./fail-over.ts";
-import { keepForInstanceStore } from "./instance-store.ts";
 import { limitMountRepairs } from "./kept-volume.ts";
 import { checkLocalData, namingMovedData } from "./local-data.ts";
 import { evacuate, moveOnce } from "./move.ts";
@@ -90,7 +89,6 @@ export const healNode: Flow<HealPass> = {
       verify,
       waitForRecovery,
       checkLocalData,
-      keepForInstanceStore,
       confirmReplacement,
       replace,
     ].map((step) => liftingCordon(namingMovedData(step))),

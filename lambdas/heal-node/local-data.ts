@@ -1,15 +1,15 @@
 import { orUnread } from "../../core/cluster/failed-calls.ts";
 import { acceptsDataLoss, acceptsDowntime } from "../../core/cluster/job-names.ts";
 import {
-  type BlockingLocalData,
+  type BlockingGroup,
   dataWarning,
   downNodeWarning,
   warningText,
 } from "../../core/data/advice.ts";
 import { finish, next } from "../../core/engine/engine.ts";
 import { outage } from "../../core/health/outage.ts";
-import { blockOnLocalData } from "../../core/nodes/availability.ts";
-import { readLocalDataOfDownNode, readMovedData } from "../../core/nodes/local-data.ts";
+import { blockDownNode } from "../../core/nodes/blockers.ts";
+import { readBlockersOfDownNode, readMovedData } from "../../core/nodes/local-data.ts";
 import { reportBlock } from "./blocked.ts";
 import { findings } from "./diagnose.ts";
 import { describeReboot, isAboutToReboot, isAlreadyBlockedByData, rebootOnce } from "./reboot.ts";
@@ -18,20 +18,23 @@ import { forgetBlockedByData, type HealPass, type HealStep, noteBlockedByData } 
 import { isBreakerClosed } from "./trial.ts";
 
 /**
- * Keeps a down node whose local data no other replica has, after a reboot if that may help. The report waits for no slot, and uses
+ * Keeps a down node whose local data nobody has given up, after a reboot if that may help. The report waits for no slot, and uses
  * up no replacement of the breaker.
  */
 export const checkLocalData: HealStep = {
   name: "check the data",
   async run(pass) {
-    const blocking = await readLocalDataOfDownNode(pass);
+    const blocking = await readBlockersOfDownNode(pass);
     if (blocking.length === 0) {
       forgetBlockedByData(pass);
       return next;
     }
     // A request waits until healing has ended.
-    const isGivenUp = (data: BlockingLocalData): boolean =>
-      (data.isNeededForMajority ? acceptsDowntime : acceptsDataLoss)(pass.record.later ?? [], data);
+    const isGivenUp = (data: BlockingGroup): boolean =>
+      (data.localData.length > 0 ? acceptsDataLoss : acceptsDowntime)(
+        pass.record.later ?? [],
+        data,
+      );
     if (pass.isReplacedOnRequest && blocking.every(isGivenUp))
       return finish("to-be-replaced", `${findings(pass)}; a request has given its data up`);
     if (!isAlreadyBlockedByData(pass) && (await isPartOfOutage(pass))) return next;
@@ -39,14 +42,10 @@ export const checkLocalData: HealStep = {
     if (rebooting) {
       // A service that runs without its data needs the owner, whether or not the host returns.
       if (blocking.some(({ state }) => state === "moved") && !isAboutToReboot(pass))
-        await reportBlock(
-          pass,
-          warningText(downNodeWarning(pass.nodeId, blocking)),
-          describeReboot(pass),
-        );
+        await reportBlock(pass, downNodeWarning(pass.nodeId, blocking), describeReboot(pass));
       return (await releaseSlotWhileBlocked(pass)) ?? rebooting;
     }
-    const obstacle = blockOnLocalData(pass, blocking);
+    const obstacle = blockDownNode(pass, blocking);
     await reportBlock(pass, obstacle.why, describeReboot(pass));
     if (pass.mode === "act") noteBlockedByData(pass);
     return (await releaseSlotWhileBlocked(pass)) ?? waitForObstacle(pass, obstacle);

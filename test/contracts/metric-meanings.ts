@@ -43,7 +43,7 @@ export const METRIC_MEANINGS: Readonly<Record<string, Partial<Record<MetricName,
     AgentsRestarted: "Drover has ordered a restart of the agents of a client or a server.",
     NodesReplaced: "Healing has decided to replace a client or a server.",
     HealBreakerOpen: "A circuit breaker has held back a repair or a voluntary drain. It is counted at each check.",
-    RepairsBlocked: "Drover can't replace a broken node because of local data, a service's majority, or disks that it can't tag. It is counted at each check.",
+    RepairsBlocked: "Drover can't replace a broken node because of local data or a service's majority. It is counted at each check.",
     JobsFillingDisks: "A job has filled the disk of a second or further node within a day.",
   },
   "The sweep": {

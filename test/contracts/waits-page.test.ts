@@ -17,10 +17,8 @@ const YIELDS_OBSTACLE =
 
 /** Each expression that an obstacle has as its `why`, with the declaration that words it. */
 const WORDED_IN: Readonly<Record<string, string>> = {
-  TAGGING_FAILED: "TAGGING_FAILED",
   "loss.why": "localDataLossOf",
-  "warningText(downNodeWarning": "downNodeWarning",
-  "warningText(instanceStoreWarning": "instanceStoreWarning",
+  "downNodeWarning(pass": "downNodeWarning",
 };
 /** These are no messages of their own. */
 const PASSED_ON = [

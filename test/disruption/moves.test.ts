@@ -1,5 +1,6 @@
 import { describe, expect, it } from "vitest";
 import { rulesFor } from "../../core/cluster/job-rules.ts";
+import { STICKY_DISK } from "../../core/cluster/ports/workloads.ts";
 import { DisruptionPolicy } from "../../core/contracts/config/disruption.ts";
 import { forecastMove } from "../../core/disruption/forecast.ts";
 import {
@@ -27,6 +28,7 @@ const GROUP = {
   hasCanary: false,
 };
 const DATA = { localData: ["host path /srv"] };
+const STICKY = { disk: "sticky", localData: [STICKY_DISK] };
 const DISK = { disk: "migrate" };
 const CANARY = { hasCanary: true };
 const CSI = { volumes: [{ source: "db", isExclusive: true }] };
@@ -45,6 +47,7 @@ function serviceOf(
     const healthy = { healthy: true, failing: true, canary: true, unhealthy: false }[state];
     return {
       id: `${index}`,
+      name: `web[${index}]`,
       nodeId,
       state,
       version: 0,
@@ -322,14 +325,21 @@ it.each([
     {},
     "migrate",
   ],
-  ["a replica's data on a failing node", serviceOf(PAIR, DATA), {}, { isFailing: true }, "migrate"],
   [
-    "a shard on a failing node",
-    serviceOf(PAIR, { ...DATA, isSharded: true }),
+    "a replica's data on a failing node",
+    serviceOf(PAIR, DATA),
     {},
     { isFailing: true },
     "local-data",
   ],
+  [
+    "a replica's sticky disk on a failing node",
+    serviceOf(PAIR, STICKY),
+    {},
+    { isFailing: true },
+    "migrate",
+  ],
+  ["a replica's sticky disk on a healthy node", serviceOf(PAIR, STICKY), {}, {}, "local-data"],
   [
     "the only data on a failing node",
     serviceOf(["here"], DATA),
@@ -529,24 +539,7 @@ it("shrinking leaves a pair where it is if Nomad would stop both replicas at onc
   expect([move(1), move(2)]).toMatchObject([{ how: "migrate" }, { blocker: "last-replica" }]);
 });
 
-it.each([
-  [false, true, "moved", 1],
-  [true, false, "moved", 1],
-  [true, true, "left", 1],
-  [true, true, "moved", 0],
-])(
-  "left data (failing node: %s, replicated: %s, %s) has %i blockers",
-  (isFailing, isReplicated, state, count) => {
-    const data = { jobId: "db", localData: ["host path /srv"], isReplicated, state };
-    expect(leftDataBlockersOf([data], { services: [], isFailing })).toHaveLength(count);
-  },
-);
-
-it("left data of a job with drover_leave_data=false keeps a failing node", () => {
-  const data = { jobId: "db", localData: ["host path /srv"], isReplicated: true, state: "moved" };
-  const blockers = leftDataBlockersOf([{ ...data, leaveData: false }], {
-    services: [],
-    isFailing: true,
-  });
-  expect(blockers).toMatchObject([{ blocker: "local-data" }]);
+it.each(["left", "moved"])("a replica's %s data keeps its node", (state) => {
+  const data = { jobId: "db", localData: ["host path /srv"], isReplicated: true, state };
+  expect(leftDataBlockersOf([data], [])).toMatchObject([{ blocker: "local-data" }]);
 });

@@ -72,6 +72,7 @@ export async function observedCluster({ group = {}, edit = (file: string) => fil
   }
   return {
     ...world,
+    config,
     table,
     printed,
     history: (id: string): string[] => linesOf(id).map(({ text }) => text),

@@ -1,7 +1,14 @@
 // Which disks the sweep tags for their age, and the two bounds that keep Recycle Bin below the account's EBS quota.
 import { expect, it, vi } from "vitest";
 import { outsideGate } from "../helpers/gate.ts";
-import { endsWithin, hasFiles, mailsWith, NOTES, placeReplicas } from "../helpers/notes.ts";
+import {
+  endsWithin,
+  failHost,
+  hasFiles,
+  mailsWith,
+  NOTES,
+  placeReplicas,
+} from "../helpers/notes.ts";
 import { attached, created, type Stage } from "./what-drover-may-do/stages.ts";
 
 const HOUR = 3_600;
@@ -63,7 +70,7 @@ it("a full bin is reported once, and then only what a repair would delete is tag
   const filling = await fillBin(stage);
   await placeReplicas(stage);
   expect(isTagged(stage, stage.id)).toBe(false);
-  stage.nomad.setDiskUsed(stage.node.id, 99);
+  await failHost(stage);
   expect([await endsWithin(stage, 20), hasFiles(stage)]).toEqual([true, true]);
 
   for (const end of [

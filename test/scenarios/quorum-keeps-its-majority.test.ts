@@ -39,8 +39,12 @@ async function withStore(job = {}, { instances = 4, edit = withHealing } = {}) {
     },
     /** Follows the command in the owner's mail. */
     async replaceAsAdvised() {
-      expect(mails()).toContain(`drover run replace-nodes ${host} --accept-data-loss etcd`);
-      await world.run("Replace Nodes", { nodes: [host], acceptDataLoss: ["etcd"] }, 1);
+      const isGivenUp = "meta" in job;
+      const [flag, field] = isGivenUp
+        ? ["downtime", "acceptDowntime"]
+        : ["data-loss", "acceptDataLoss"];
+      expect(mails()).toContain(`drover run replace-nodes ${host} --accept-${flag} etcd`);
+      await world.run("Replace Nodes", { nodes: [host], [field]: ["etcd"] }, 1);
       await clock.until(() => !hasSecondDisk(), 40 * MINUTE);
     },
   };
@@ -52,7 +56,7 @@ it("healing takes no second member from a node whose system disk is full, until 
   fillDisk();
   expect(await watch(50)).toEqual({ fewest: 2, hasSecondDisk: true });
   expect(mails()).toContain(`${host} of clients: needs you`);
-  expect(mails()).toMatch(/etcd .*would lose its majority/);
+  expect(mails()).toContain("too few replicas of etcd are healthy for a majority");
   await replaceAsAdvised();
 });
 
@@ -142,7 +146,7 @@ outsideGate(() => {
 
   describe("the second member's node is replaced", () => {
     it("if the store has all its members", async () => {
-      const { nomad, fillDisk, watch } = await withStore();
+      const { nomad, fillDisk, watch } = await withStore(REFILLS);
       fillDisk();
       const { fewest, hasSecondDisk } = await watch(20);
       expect([fewest >= 2, hasSecondDisk, nomad.serving("etcd").length]).toEqual([true, false, 3]);

@@ -1,4 +1,4 @@
-// A stateless service mounts a log folder, and so looks like a store with a quorum. It must still be rolled and healed.
+// A stateless service mounts a log folder that it has given up, and so looks like a store with a quorum. It must still be rolled and healed.
 import { describe, expect, it } from "vitest";
 import { outsideGate } from "../helpers/gate.ts";
 import { observedCluster, withHealing } from "../helpers/observed.ts";
@@ -39,18 +39,18 @@ describe("in a full pool, a host that no source hears is replaced", () => {
   it("with four replicas on two nodes", async () => {
     const { nomad, cluster, instances, hang } = await pool(2);
     const { memoryMb } = nomad.node(cluster.nodeId(instances[0])).resources;
-    nomad.registerJob({ ...LOGS, count: 4, memoryMb: Math.floor(0.4 * memoryMb) });
+    nomad.registerJob({ ...GIVEN_UP, count: 4, memoryMb: Math.floor(0.4 * memoryMb) });
     expect(await hang(1, 22)).toBe(4);
   });
 
   outsideGate(() => {
     it("as one of three", async () => {
       const { nomad, hang } = await pool(3);
-      nomad.registerJob({ ...LOGS, count: 3, distinctHosts: true });
+      nomad.registerJob({ ...GIVEN_UP, count: 3, distinctHosts: true });
       expect(await hang(1, 22)).toBe(3);
     });
 
-    it("as two of three, if the job has given the folder up", async () => {
+    it("as two of three", async () => {
       const { nomad, hang } = await pool(3);
       nomad.registerJob({ ...GIVEN_UP, count: 3, distinctHosts: true });
       expect(await hang(2, 48)).toBe(3);

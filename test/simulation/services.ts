@@ -5,7 +5,7 @@ import { jobKey } from "../../local/nomad/job.ts";
 import { misfit } from "../../local/nomad/placement.ts";
 import { type ModelAllocation, type ModelNode, terminal } from "../../local/nomad/state.ts";
 import { endsWithoutSnapshot } from "./final-snapshots.ts";
-import { terminationLosesData } from "./kept-disks.ts";
+import { shardLost, terminationLosesData } from "./kept-disks.ts";
 import { hasLocalData, mayRestart, mayRestartForCapacity } from "./policy.ts";
 import type { Broken, Invariant, World } from "./world.ts";
 
@@ -21,6 +21,7 @@ export const SERVICE_INVARIANTS: Readonly<Record<string, Invariant>> = {
   },
   "chosen work leaves no data behind": { watch: dataLeft },
   "no local data ends without a snapshot": { watch: endsWithoutSnapshot },
+  "no action of Drover loses a shard": { watch: shardLost },
   "no termination by Drover loses data that nobody has given up": { watch: terminationLosesData },
   "no disk is lost while there is time to copy it": { watch: diskLost },
   "a roll's cordon costs no disk": { watch: diskLostToCordon },

@@ -99,6 +99,10 @@ const SABOTAGE: Readonly<Record<keyof typeof INVARIANTS, Happening>> = {
       world.cluster.aws.autoScaling.terminateInstance(id, false);
     },
   ),
+  "no action of Drover loses a shard": withJob(
+    { count: 2, dockerVolumes: ["/srv:/srv"] },
+    (world, id) => ask(world, "Replace Nodes", { nodes: [id], acceptDataLoss: ["victim"] }),
+  ),
   "no termination by Drover loses data that nobody has given up": withJob(
     { count: 2, dockerVolumes: ["/srv:/srv"] },
     (world, id) => {

@@ -78,7 +78,7 @@ async function attachedWith(change: (file: string) => string, setup: Setup) {
     edit: (file) => withSettings(change(file), ["groups", 0], setup.settings),
   });
   const stage = stageOf(world.cluster, world.table, CAUTIOUS_EXAMPLE.groups[0].name, setup);
-  return Object.assign(stage, { alarms: world.alarms });
+  return Object.assign(stage, { alarms: world.alarms, config: world.config });
 }
 
 /** An attached cluster with the file of `drover init`, in the mode act and with healing. */

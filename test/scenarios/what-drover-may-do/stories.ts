@@ -120,9 +120,9 @@ const GIVEN_UP = "Give up only data that can be rebuilt";
 
 const DATA_LOSS: Story[] = [
   {
-    row: "Healing replaces a node, and the service has a healthy replica",
+    row: "Healing replaces a node with an ephemeral disk",
     when: "the disk of a replica's node is full",
-    job: LOCAL_DATA,
+    job: { disk: { sticky: true } },
     minutes: 30,
     cause: (stage) => addReplica(stage).then(() => fillDisk(stage)),
     prevent: {
