@@ -40,10 +40,13 @@ export function noteBlockers(
     ),
   );
   const advice = adviceFor(pass, blocked, situation);
+  const stored = sentences.map((text, index) =>
+    advice && index === 0 ? `${text} (${advice})` : text,
+  );
   const blockers = blocked.slice(0, MAX_BLOCKERS).map((move, index) => ({
     ...refOf(move.group),
     blocker: move.blocker,
-    why: `${sentences[index]}${advice && index === 0 ? ` (${advice})` : ""}`,
+    why: stored[index] ?? "",
     ...(needsChange(move) && { isLasting: true }),
     ...(move.blocker === "no-capacity" && { needsZone: move.needsZone ?? false }),
   }));

@@ -4,7 +4,6 @@ import { createServer } from "node:http";
 import { describe, expect, it, onTestFinished, vi } from "vitest";
 import { openConsole } from "../../cli/commands/console.ts";
 import { connectTable } from "../../cli/deployment.ts";
-import { startConsole } from "../../console/server/server.ts";
 import { readConfigFile } from "../../core/contracts/config/file.ts";
 import { addSeconds } from "../../core/contracts/util/time.ts";
 import { VirtualClock } from "../../local/clock.ts";
@@ -15,8 +14,6 @@ import { askServer } from "../../views/sources/servers.ts";
 import { runCli, startCliWorld } from "../helpers/cli.ts";
 import { gateRow, outsideGate } from "../helpers/gate.ts";
 import { observedCluster } from "../helpers/observed.ts";
-
-vi.mock("../../console/server/server.ts", () => ({ startConsole: vi.fn() }));
 
 const ANOTHER = "NOMAD_ADDR seems to lead to another cluster";
 
@@ -77,10 +74,23 @@ outsideGate(() => {
     const { print, output, environment } = await inProduction("staging");
     // Copies the table, and sets the variables.
     await print("services");
-    await openConsole({ config: output }, environment);
-    const [{ variables }] = vi.mocked(startConsole).mock.lastCall;
-    const { error } = await askServer("nomad", variables, async () => "an answer");
-    expect(error.message).toContain(ANOTHER);
+    const served = await openConsole({ config: output }, environment);
+    onTestFinished(served.close);
+    const { origin, hash } = new URL(served.address());
+    const token = hash.replace("#token=", "");
+    const login = await fetch(`${origin}/login?key=${token}`, {
+      method: "POST",
+      headers: { origin },
+    });
+    const events = await fetch(`${origin}/events?key=${await login.text()}&list=services`, {
+      headers: { origin },
+    });
+    let received = "";
+    for await (const text of events.body.pipeThrough(new TextDecoderStream())) {
+      received += text;
+      if (received.includes("checkout") && received.includes(ANOTHER)) break;
+    }
+    expect(received).toContain(ANOTHER);
   });
 });
 

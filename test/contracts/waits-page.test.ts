@@ -23,7 +23,7 @@ const WORDED_IN: Readonly<Record<string, string>> = {
 /** These are no messages of their own. */
 const PASSED_ON = [
   "listed(sentences", // the blockers
-  "describeBlocker(move", // one of them
+  "stored", // one of them
   "hold.why", // an `UpdateHold`
   "isImpaired", // the detail of an outage
   "redact", // a notification

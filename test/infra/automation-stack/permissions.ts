@@ -94,7 +94,6 @@ const NEVER_MADE: Partial<Record<FunctionName, string[]>> = {
   sweep: [
     CA_OF_SERVERS,
     "ec2:DescribeImages",
-    "ec2:DescribeInstanceTypes",
     "autoscaling:PutLifecycleHook",
   ],
   // It suspends a process only in pools that Drover creates: security/kept-volumes.ts checks that.
