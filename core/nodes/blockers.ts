@@ -4,6 +4,7 @@ import { needsChange } from "../contracts/stored/run-item.ts";
 import { CODES } from "../contracts/stored/table.ts";
 import { listed } from "../contracts/util/text.ts";
 import { type BlockingGroup, downNodeWarning, replacementAdvice } from "../data/advice.ts";
+import { localDataOf } from "../data/task-group.ts";
 import { KEPT_DOWNTIME } from "../disruption/kept-volumes.ts";
 import {
   describeBlocker,
@@ -75,7 +76,7 @@ function adviceFor(
   blocked: readonly BlockedMove[],
   { isFailing, services }: Situation,
 ): string | undefined {
-  const namesOf = (moves: readonly NamedMove[]): string[] =>
+  const namesOf = (moves: readonly Pick<NamedMove, "group">[]): string[] =>
     moves.map(({ group }) => jobName(group));
   // Accepted downtime leaves only the blockers that protect data.
   const isDespiteRequest = ({ group }: NamedMove): boolean => isAccepted(pass, group);
@@ -91,13 +92,24 @@ function adviceFor(
       move.blocker === "majority" ||
       services.some((each) => each.losesMajority && each.group === move.group),
   );
+  // Healing would give up waiting for the other jobs, but a request does not.
+  const isInTheWay = (move: BlockedMove): boolean =>
+    needsChange(move) || (isFailing && move.blocker !== "dependency");
+  const policy = pass.policies.disruption;
+  // A request knows no exception for sticky disks.
+  const writers = services.filter(
+    ({ group, own }) => own[0]?.jobType === "service" && localDataOf(group, policy).length > 0,
+  );
   // The new request takes the place of the earlier ones.
   const { intents } = pass.record;
   const acceptance = {
-    acceptDataLoss: [...intents.flatMap((each) => each.acceptDataLoss ?? []), ...namesOf(withData)],
+    acceptDataLoss: [
+      ...intents.flatMap((each) => each.acceptDataLoss ?? []),
+      ...namesOf([...withData, ...writers]),
+    ],
     acceptDowntime: [
       ...intents.flatMap(acceptedDowntime),
-      ...namesOf([...stores, ...blocked.filter(needsChange)]),
+      ...namesOf([...stores, ...blocked.filter(isInTheWay)]),
     ],
   };
   return replacementAdvice(

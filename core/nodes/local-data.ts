@@ -84,7 +84,8 @@ export async function readBlockersOfDownNode(pass: Pass): Promise<BlockingGroup[
   if (!isDown && !wasBlocked) return [];
   // The services of a kept volume are down until the node is replaced.
   if (pass.policies.disruption.keptMounts?.length) return [];
-  const entries = withoutEphemeralDisks((await readLocalDataLossAfterDrain(pass)).items);
+  const { items } = await readLocalDataLossAfterDrain(pass);
+  const entries = withoutEphemeralDisks(items);
   const members = isDown ? await readNeededMembers(pass) : [];
   if (entries.length + members.length === 0) return [];
   // By default Auto Scaling ignores the check of EBS volumes, and those can recover.
@@ -94,10 +95,10 @@ export async function readBlockersOfDownNode(pass: Pass): Promise<BlockingGroup[
   // during a reboot, Drover's or the owner's, and still fail when the node is ready again.
   const isBlocking = isImpaired ? wasBlocked : isDown;
   if (!isBlocking) return [];
-  return [
-    ...(await withOtherReplicas(pass, entries)),
-    ...members.filter((member) => !entries.some((each) => isSameGroup(each, member))),
-  ];
+  // Sticky disks keep no node, but a request to replace it has to give them up, too.
+  const sticky = items.map((each) => ({ ...each, state: "left", lacksMajority: false }) as const);
+  const all = [...(await withOtherReplicas(pass, entries)), ...members, ...sticky];
+  return all.filter((each, index) => all.findIndex((it) => isSameGroup(it, each)) === index);
 }
 
 /**

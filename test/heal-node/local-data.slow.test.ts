@@ -80,13 +80,13 @@ describe("the down host of a pinned database", () => {
     },
   );
 
-  it("is not kept for a namespace that the token can't read", async () => {
+  it("is kept although the token can no longer read its namespace", async () => {
     const pool = await twinPool({
       jobs: (onlyNodeId) => [{ ...DB, onlyNodeId, namespace: "prod" }],
     });
     const namespaces = { ...DROVER_NOMAD_TOKEN.namespaces, prod: ["list-jobs"] };
     putNomadToken(pool.cluster, { ...DROVER_NOMAD_TOKEN, namespaces });
-    expect((await breakHost(pool)).history()).toContain("finished, to-be-replaced");
+    expect((await breakHost(pool)).history()).toContain("it may return with the data of prod/db");
   });
 
   it("stays evidence of an outage that has hit other nodes too", async () => {
@@ -131,7 +131,7 @@ describe("a down node", () => {
     ["a shard that runs elsewhere", true, { jobs: () => [shard] }],
     [
       "a service with another replica",
-      false,
+      true,
       { jobs: () => [] },
       withVolume(({ id, others }) => [id, others[0]], 2),
     ],
@@ -172,7 +172,7 @@ describe("a down node", () => {
     ["data that the policy gives up", false, { jobs, policies: rule({ leaveData: true }) }],
     [
       "an earlier allocation's shard",
-      false,
+      true,
       { jobs: () => [shard] },
       ({ nomad }) => nomad.stopJob("db"),
     ],

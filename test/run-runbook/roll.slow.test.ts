@@ -347,9 +347,9 @@ outsideGate(() => {
   });
 
   it("refuses clients that would be newer than the servers", async () => {
-    const scenario = await withNewImage({}, { policies: { join: { nomadVersion: "2.1" } } });
+    const scenario = await withNewImage({}, { policies: { join: { nomadVersion: "9.1" } } });
     const end = await scenario.runToEnd("Roll Group", { group: GROUP });
-    expect(end).toMatchObject({ outcome: "refused", why: expect.stringContaining("Nomad 2.1") });
+    expect(end).toMatchObject({ outcome: "refused", why: expect.stringContaining("Nomad 9.1") });
   });
 
   it("refuses a group that Drover does not have", async () => {

@@ -18,18 +18,23 @@ async function withReplicas(job = {}, start = attached) {
   return stage;
 }
 
-it.each(FAULTS)("a shard's host with %s stays, until the mail's command", async (_, fail) => {
-  const stage = await withReplicas();
-  await fail(stage);
-  expect(await endsWithin(stage, 30)).toBe(false);
-  const mail = mailsWith(stage, "can't replace the node").at(-1);
-  expect(mail).toContain(`drover run replace-nodes ${stage.id} --accept-data-loss notes`);
-  expect(mail).toContain("leavePaths");
-  expect(mail).not.toMatch(/leaveData|majority/);
+const failEbs = ({ aws, id }: Stage) => aws.ec2.impair(id, "attachedEbs");
 
-  stage.ask("Replace Nodes", { nodes: [stage.id], acceptDataLoss: ["notes"] });
-  expect(await endsWithin(stage, 10)).toBe(true);
-});
+it.each([...FAULTS, ["impaired EBS volumes", failEbs] as const])(
+  "a shard's host with %s stays, until the mail's command",
+  async (_, fail) => {
+    const stage = await withReplicas();
+    await fail(stage);
+    expect(await endsWithin(stage, 30)).toBe(false);
+    const mail = mailsWith(stage, "can't replace the node").at(-1);
+    expect(mail).toContain(`drover run replace-nodes ${stage.id} --accept-data-loss notes`);
+    expect(mail).toContain("leavePaths");
+    expect(mail).not.toMatch(/leaveData|majority/);
+
+    stage.ask("Replace Nodes", { nodes: [stage.id], acceptDataLoss: ["notes"] });
+    expect(await endsWithin(stage, 10)).toBe(true);
+  },
+);
 
 it("a shard's hung host is rebooted, and returns with its data", async () => {
   const stage = await withReplicas();
@@ -79,6 +84,38 @@ outsideGate(() => {
     expect(await endsWithin(stage, 10)).toBe(false);
   });
 
+  it.each(FAULTS)("the command for a host with %s also covers a sticky cache", async (_, fail) => {
+    const stage = await withReplicas();
+    stage.nomad.registerJob({ id: "cache", count: 3, distinctHosts: true, disk: { sticky: true } });
+    await stage.clock.advance(120);
+    await fail(stage);
+    expect(await endsWithin(stage, 30)).toBe(false);
+    const [, jobs] = /--accept-data-loss (\S+)/.exec(mailsWith(stage, "can't replace").at(-1));
+    expect(jobs).toBe("notes,cache");
+    stage.aws.autoScaling.setDesiredCapacity(stage.group.name, 4);
+    stage.ask("Replace Nodes", { nodes: [stage.id], acceptDataLoss: jobs.split(",") });
+    expect(await endsWithin(stage, 15)).toBe(true);
+  });
+
+  it.each([
+    ["no other service", 0],
+    ["a service that fits nowhere else", 3],
+  ])("the owner hears of a full node that its shard has left, with %s", async (_, count) => {
+    const stage = await attached({ group: { maxSize: 3 } });
+    const { nomad, node } = stage;
+    nomad.stopJob("web");
+    await placeReplicas(stage);
+    nomad.registerJob({ id: "each", count, distinctHosts: true });
+    await stage.clock.advance(120);
+    fillDisk(stage);
+    await stage.clock.until(() => !node.eligible, 600);
+    nomad.failAllocation(nomad.serving("notes").find(({ nodeId }) => nodeId === node.id));
+    expect(await endsWithin(stage, 20)).toBe(false);
+    const downtime = count > 0 ? "--accept-downtime each" : "--reason";
+    expect(mailsWith(stage, `--accept-data-loss notes ${downtime}`)).toHaveLength(1);
+    expect(stage.alarms()).toContain("repair-blocked");
+  });
+
   it("a request that waits behind a kept node names it", async () => {
     const { nomad, cluster, clock, instances, run } = await observedCluster({ edit: withHealing });
     nomad.registerJob({ id: "notes", count: 2, distinctHosts: true, ...NOTES });
@@ -116,6 +153,19 @@ describe("an ephemeral disk", () => {
       await placeReplicas(stage, STICKY);
       fillDisk(stage);
       expect(await endsWithin(stage, 20)).toBe(true);
+    });
+
+    it("keeps no full node on which the other replica once ran", async () => {
+      const stage = await attached({});
+      await stage.place({ ...STICKY, count: 2 });
+      await stage.clock.advance(120);
+      stage.nomad.writes.setEligibility(stage.node, false);
+      stage.nomad.stopAllocation(stage.nomad.serving("notes")[1]);
+      await stage.clock.advance(120);
+      stage.nomad.writes.setEligibility(stage.node, true);
+      fillDisk(stage);
+      await stage.clock.until(() => Boolean(stage.node.lastDrain), 1_200);
+      expect(await endsWithin(stage, 3)).toBe(true);
     });
 
     it("keeps no full node whose other service fits nowhere else", async () => {
