@@ -169,7 +169,7 @@ it("finds the service's lines in CloudWatch Logs", async () => {
   onTestFinished(logs.close);
   const args = ["--config", "examples/production.yaml", "--ingress", logs.address];
   expect((await verify({}, args, { AWS_ENDPOINT_URL: logs.address })).lines).toContain("ok logs");
-  expect(logs.heard.find(({ body }) => body).body).toMatch(/"jobs\/default\/drover-verify-\w+\/"/);
+  expect(logs.heard.map(({ body }) => body).join()).toMatch(/"jobs\/default\/drover-verify-\w+\/"/);
 });
 
 // No registry has Grafana. These answers follow its documented API, and the source of its CloudWatch plugin.

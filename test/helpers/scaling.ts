@@ -25,7 +25,7 @@ export interface ScalingOptions extends LaunchOptions {
   readonly second?: Pick<ClientGroup, "name" | "image"> & Partial<GroupInput>;
   /** Stands between scale-pools and its ports. */
   readonly scalePorts?: (ports: ScalePorts) => ScalePorts;
-  /** It also stores the list of services, which a pass reads only to learn what a move restarts. @default false */
+  /** It also stores the list of services, which a pass reads before it moves a replica. @default where it may move one */
   readonly storesServices?: boolean;
 }
 
@@ -35,7 +35,9 @@ export function startScaling(
   {
     scalePorts = (ports) => ports,
     invoke = (handler) => handler(),
-    storesServices,
+    storesServices = scenario.config.groups.some(
+      ({ disruption, site }) => disruption.rebalance || site,
+    ),
   }: ScalingOptions = {},
 ): void {
   const { aws } = scenario.cluster;

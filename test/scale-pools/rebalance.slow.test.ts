@@ -95,9 +95,7 @@ it.each([
 ])(
   "with change_mode = %s in another job's template, a service ends in %i zones",
   async (mode, zones) => {
-    const world = await crowded([{ id: "web", templates: readingApi(mode) }, API], {
-      storesServices: true,
-    });
+    const world = await crowded([{ id: "web", templates: readingApi(mode) }, API]);
     await world.clock.advance(400);
     expect([zonesOf(world, "api"), zonesOf(world, "web")]).toEqual([zones, 2]);
   },
@@ -105,6 +103,7 @@ it.each([
 
 it.each([
   ["the setting is missing", {}, { policies: {} }, () => {}],
+  ["no list of services is stored", {}, { storesServices: false }, () => {}],
   ["the mode is observe", {}, { config: { mode: "observe" } }, () => {}],
   ["it has a sticky disk", { disk: { sticky: true } }, {}, () => {}],
   ["it has an affinity for its zone", affinity(ZONES[0], 100), {}, () => {}],
