@@ -73,6 +73,8 @@ it("a job with a sticky disk, which could start empty elsewhere, is left to Noma
 async function afterFailedRelease() {
   const web = await withWeb({ count: 3 });
   const { nomad, clock } = web;
+  // Nomad's default, as in an attached cluster.
+  nomad.state.deploymentGcSeconds = HOUR;
   await clock.advance(3 * MINUTE);
   const failed = nomad.registerJob(BROKEN_RELEASE);
   await clock.advance(MINUTE);
