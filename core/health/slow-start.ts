@@ -1,12 +1,86 @@
 import { groupName } from "../cluster/job-names.ts";
 import type { TaskOutcome } from "../cluster/ports/tasks.ts";
 import type { TaskGroup } from "../cluster/ports/workloads.ts";
-import { startedUnhealthy } from "../cluster/replicas.ts";
+import { rejudged, startedUnhealthy } from "../cluster/replicas.ts";
+import { rowKey, type ServiceRow } from "../contracts/stored/services.ts";
 import { secondsBetween } from "../contracts/util/time.ts";
+import { isSameTaskGroup } from "./outcomes.ts";
 
-// Nomad judges a moved replica by its `migrate` block, which inherits nothing from `update`.
+// A drain sends all replicas of a node at once to one that has none of their images. Nomad's healthy
+// deadline runs while they queue for their downloads, and Nomad never revises its verdict.
 
-/** Advice for a task group that has less time to start after a move than in a deployment; undefined for any other. */
+/** How long a start counts as progress: for the replica's own checks, and for its node's downloads. */
+const PROGRESS_SECONDS = 240;
+/** Counts from the placement. With its way back from a bad image, a single replica is down for under eleven minutes. */
+const MAX_START_SECONDS = 570;
+
+/**
+ * Whether a slow replica may still become healthy, whatever Nomad's verdict is.
+ * @param all includes the allocations of its node.
+ */
+export function isStillStarting(of: TaskOutcome, all: readonly TaskOutcome[], now: Date): boolean {
+  if (!of.slowStart || secondsBetween(of.createdAt, now) >= MAX_START_SECONDS) return false;
+  if (of.slowStart === "started") return hasJustStarted(of, now);
+  // Batch runs and crashing tasks start all day, from images that the node has already.
+  return all.some(
+    (each) =>
+      each.nodeId === of.nodeId &&
+      each.jobType === "service" &&
+      each.slowStart !== "downloading" &&
+      !each.crashes &&
+      hasJustStarted(each, now),
+  );
+}
+
+function hasJustStarted({ state, startedAt }: TaskOutcome, now: Date): boolean {
+  if (state !== "live" || !startedAt) return false;
+  return secondsBetween(startedAt, now) < PROGRESS_SECONDS;
+}
+
+/**
+ * Revises Nomad's verdict on the slow replicas. They have none while they are still starting. After
+ * that they are healthy if the list of services confirms it, since that reads their checks.
+ * @param all the allocations of the slow replicas' nodes and jobs.
+ * @param readRows returns undefined if there is no current list.
+ */
+export async function rejudgeSlowStarts(
+  all: readonly TaskOutcome[],
+  now: Date,
+  readRows: () => Promise<readonly ServiceRow[] | undefined>,
+): Promise<TaskOutcome[]> {
+  const doubted = new Set(all.filter((each) => each.slowStart && startedUnhealthy(each)));
+  const rows = doubted.values().some(hasStartedLate) ? await readRows() : undefined;
+  const isConfirmed = (of: TaskOutcome): boolean => {
+    const row = rows?.find((each) => rowKey(each) === rowKey(of));
+    // The list may not know yet of a replica that has just started.
+    const others = all.filter(
+      (each) =>
+        each !== of && isSameTaskGroup(each, of) && mayServe(each) && !hasJustStarted(each, now),
+    );
+    return row !== undefined && row.healthy >= Math.min(others.length + 1, row.desired);
+  };
+  return all.map((each) => {
+    if (!doubted.has(each)) return each;
+    if (isStillStarting(each, all, now))
+      return { ...rejudged(each, undefined), failure: undefined };
+    const isHealthy = hasStartedLate(each) && isConfirmed(each);
+    return isHealthy ? { ...rejudged(each, true), failure: undefined } : each;
+  });
+}
+
+function hasStartedLate({ slowStart }: TaskOutcome): boolean {
+  return slowStart === "started";
+}
+
+function mayServe(of: TaskOutcome): boolean {
+  const isUp = of.state === "live" && of.startedAt !== undefined && !of.failure;
+  return isUp || hasStartedLate(of);
+}
+
+/**
+ * Advice for a task group that has less time to start after a move than in a deployment; undefined
+ * for any other. Its `migrate` block inherits nothing from `update`.
+ */
 export function describeShortDeadline(group: TaskGroup): string | undefined {
   const { healthyDeadlineSeconds: moved, updateDeadlineSeconds: deployed } = group;
   if (!deployed) return undefined;

@@ -13,6 +13,7 @@ import { earlier, secondsBetween } from "../../core/contracts/util/time.ts";
 import { hasKeptData } from "../../core/data/task-group.ts";
 import { again, next } from "../../core/engine/engine.ts";
 import { ifUnreadable } from "../../core/engine/stored.ts";
+import { isStillStarting } from "../../core/health/slow-start.ts";
 import { isAccepted } from "../../core/nodes/harm.ts";
 import { readKeptReplicas } from "../../core/nodes/kept-slot.ts";
 import { readLocalData } from "../../core/nodes/local-data.ts";
@@ -261,9 +262,14 @@ async function followReturn(
       noteHarm(pass, "disk-lost", kept);
     return true;
   }
-  const hasFailed = (await pass.ports.nomad.outcomesOf([kept])).some(
+  const { nomad } = pass.ports;
+  const failed = (await nomad.outcomesOf([kept])).filter(
     (each) => each.group === kept.group && each.createdAt > kept.since && each.failure,
   );
+  const around = await nomad.outcomesOn(
+    failed.flatMap((each) => (each.slowStart ? each.nodeId : [])),
+  );
+  const hasFailed = failed.some((each) => !isStillStarting(each, around, pass.now));
   if (hasFailed) noteHarm(pass, "unhealthy", kept);
   return hasFailed;
 }

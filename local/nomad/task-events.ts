@@ -67,6 +67,10 @@ export const START_WAITS: Readonly<Partial<Record<TaskFault, readonly NewEvent[]
     RECEIVED,
     { type: "Template", message: "Missing: nomad.var.block(nomad/jobs@default.global)" },
   ],
+  download: [
+    RECEIVED,
+    { type: "Downloading Artifacts", message: "Client is downloading artifacts" },
+  ],
 };
 
 export const GIVEN_UP: NewEvent = { type: "Not Restarting", message: "Exceeded allowed attempts" };

@@ -34,7 +34,7 @@ export interface NodeFault extends JobFault {
 }
 
 /** Drover's own probe needs no registry and no secret. */
-const OUTSIDE_NODE: readonly TaskFault[] = ["pull", "login", "template", "vault"];
+const OUTSIDE_NODE: readonly TaskFault[] = ["pull", "login", "template", "download", "vault"];
 
 /** The faults of nodes and jobs, and which allocations they affect. */
 export class TaskFaults {

@@ -34,6 +34,7 @@ const HANDS_OFF = real(
   "sealed-vault",
   "job-settings",
   "batch-runs",
+  "slow-downloads",
 );
 const CONTRACTS = real(
   "nomad-contract",

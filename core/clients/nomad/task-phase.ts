@@ -1,7 +1,9 @@
 import type { TaskPhase } from "../../cluster/ports/workloads.ts";
 import { startedUnhealthy } from "../../cluster/replicas.ts";
+import { secondsBetween } from "../../contracts/util/time.ts";
 import { verdictOf } from "./allocations.ts";
-import type { TaskState, WithTasks } from "./task-states.ts";
+import { isFirstRun } from "./downloads.ts";
+import { type TaskState, timeOf, type WithTasks } from "./task-states.ts";
 
 /**
  * What the tasks of a running allocation show beyond Nomad's status and verdict.
@@ -17,11 +19,21 @@ export function taskPhaseOf(body: WithTasks): TaskPhase | undefined {
   if (main.length === 0) return undefined;
   if (main.every(isPending)) return "waiting";
   if (!startedUnhealthy(verdictOf(body)) || [...main, ...helpers].some(isPending)) return undefined;
-  const judgedAt = new Date(body.DeploymentStatus?.Timestamp ?? Number.NaN);
   const hasStartedLate = main.some(
-    ([, { Restarts, StartedAt }]) => Restarts === 0 && StartedAt && StartedAt > judgedAt,
+    ([, task]) => isFirstRun(task) && task.StartedAt && hadNoTime(body, task.StartedAt),
   );
   return hasStartedLate ? "started-late" : "recovered";
+}
+
+/** With Nomad's defaults, a task needs about this long for its first check and `min_healthy_time`. */
+const PROOF_SECONDS = 30;
+
+/** Whether Nomad has marked the allocation unhealthy before this start, or so soon after it that the task could prove nothing. */
+export function hadNoTime(body: WithTasks, startedAt: Date): boolean {
+  const judgedAt = new Date(body.DeploymentStatus?.Timestamp ?? Number.NaN);
+  const deadlineSeconds = secondsBetween(timeOf(body.CreateTime), judgedAt);
+  const neededSeconds = Math.min(PROOF_SECONDS, deadlineSeconds / 10);
+  return startedUnhealthy(verdictOf(body)) && secondsBetween(startedAt, judgedAt) < neededSeconds;
 }
 
 /** A poststop task is pending for as long as the other tasks run, so its state says nothing. */
