@@ -3,19 +3,23 @@ import type { Key } from "openpgp";
 import pRetry from "p-retry";
 import type { Archive } from "../infra/machines/software.ts";
 import { UserError } from "../views/errors.ts";
-import { fetchThroughProxy } from "../views/sources/proxy.ts";
+import { fetchBody, type OnProgress } from "./transfer.ts";
 
 /**
  * Downloads an archive from its vendor.
  * @throws {UserError} unless the archive has the pinned checksum and, for HashiCorp's products, that checksum is signed.
  */
-export async function downloadVerified(archive: Archive, key: ReleaseKey): Promise<Buffer> {
+export async function downloadVerified(
+  archive: Archive,
+  key: ReleaseKey,
+  onProgress?: OnProgress,
+): Promise<Buffer> {
   const { file, sha256 } = archive;
   const cni = /^cni-plugins-.*-(v[\d.]+)\.tgz$/.exec(file)?.[1];
   const release = cni
     ? `https://github.com/containernetworking/plugins/releases/download/${cni}`
     : await checkPinned(archive, key);
-  const content = await download(`${release}/${file}`);
+  const content = await download(`${release}/${file}`, undefined, onProgress);
   const actual = createHash("sha256").update(content).digest("hex");
   if (actual === sha256) return content;
   throw new UserError(`${file} has the checksum ${actual} instead of ${sha256}: it was not copied`);
@@ -110,18 +114,23 @@ async function downloadSigned(url: string, { fingerprint, read }: ReleaseKey): P
 }
 
 const RETRIES = 3;
+/** A proxy that scans downloads may send nothing until it has the whole file. */
+const IDLE_SECONDS = 300;
 
 /**
- * @param signal limits a caller in a hurry, which gets one attempt. Without it, `fetch` gives up
- *   after five minutes without data.
+ * @param signal limits a caller in a hurry, which gets one attempt.
  * @throws {UserError} with the URL and the cause.
  */
-export function download(url: string, signal?: AbortSignal): Promise<Buffer> {
+export function download(
+  url: string,
+  signal?: AbortSignal,
+  onProgress?: OnProgress,
+): Promise<Buffer> {
   let isPermanentFailure = false;
   const attempt = async (): Promise<Buffer> => {
     try {
-      const response = await fetchThroughProxy(url, { signal: signal ?? null });
-      if (response.ok) return Buffer.from(await response.arrayBuffer());
+      const response = await fetchBody(url, { idleSeconds: IDLE_SECONDS, signal, onProgress });
+      if (response.ok) return response.body;
       isPermanentFailure = response.status < 500 && response.status !== 429;
       throw new Error(`HTTP status ${response.status}`);
     } catch (error) {

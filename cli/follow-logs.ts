@@ -26,7 +26,7 @@ interface Options {
 interface Followed {
   /** Undefined while no stream is open. */
   stream?: AbortController | undefined;
-  /** When the stream was opened or last had a frame. */
+  /** When the stream was requested or last had data. Infinite while the log's tail is read, which has its own timeout. */
   heardAt: number;
   hasDelivered: boolean;
   /** Its last stream has ended unasked, and the user knows. */
@@ -51,12 +51,15 @@ export async function followLogs(http: ApiHttp, options: Options): Promise<void>
     const onFrame = (): void => {
       if (state.isBroken && state.hasDelivered)
         printError(`${titleOf(log)}: connected again. Lines may be missing: see drover logs`);
-      Object.assign(state, { heardAt: Date.now(), hasDelivered: true, isBroken: false });
+      Object.assign(state, { hasDelivered: true, isBroken: false });
+    };
+    const onActivity = (): void => {
+      state.heardAt = Date.now();
     };
     const bytes = state.hasDelivered ? 0 : TAIL_BYTES;
     const onLine = (line: string) => printLine(log, line);
     const result = await ask(async () => {
-      if (log.isRunning) await followLog(http, log, { bytes, signal, onLine, onFrame });
+      if (log.isRunning) await followLog(http, log, { bytes, signal, onLine, onFrame, onActivity });
       else (await tailOf(http, log, TAIL_BYTES)).forEach(onLine);
     });
     state.stream = undefined;
@@ -81,7 +84,7 @@ export async function followLogs(http: ApiHttp, options: Options): Promise<void>
     );
     for (const log of waiting.splice(0, MAX_LOGS - open.length)) {
       const state = followed.getOrInsert(keyOf(log), { ...NEW });
-      state.heardAt = Date.now();
+      state.heardAt = Number.POSITIVE_INFINITY;
       state.stream = new AbortController();
       stream(log, state, state.stream).catch(ended.reject);
     }

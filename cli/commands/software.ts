@@ -1,4 +1,4 @@
-import { HeadObjectCommand, NotFound, PutObjectCommand, S3Client } from "@aws-sdk/client-s3";
+import { HeadObjectCommand, NotFound, S3Client } from "@aws-sdk/client-s3";
 import { GetParametersCommand, PutParameterCommand, SSMClient } from "@aws-sdk/client-ssm";
 import { Command } from "commander";
 import { readOperatingConfigFile } from "../../core/contracts/config/file.ts";
@@ -7,7 +7,8 @@ import { UserError } from "../../views/errors.ts";
 import { openClient } from "../../views/sources/aws.ts";
 import { configOption, type DeploymentOptions, findConfigured, withConfig } from "../deployment.ts";
 import { downloadVerified, releaseKey } from "../download.ts";
-import { print } from "../output.ts";
+import { print, showStatusLine } from "../output.ts";
+import { progressOf, upload } from "../transfer.ts";
 import { updateSoftware } from "../update-software.ts";
 
 interface Options extends DeploymentOptions {
@@ -75,9 +76,10 @@ export async function copySoftware(
       continue;
     }
     print(`${archive.file}: downloading`);
-    const Body = await downloadVerified(archive, key);
+    const Body = await downloadVerified(archive, key, progressOf("Downloading"));
     print(`${archive.file}: verified, uploading ${Math.ceil(Body.length / 2 ** 20)} MB`);
-    await s3.send(new PutObjectCommand({ ...object, Body, ChecksumSHA256 }));
+    await upload({ region }, { ...object, Body, ChecksumSHA256 }, progressOf("Uploading"));
+    showStatusLine();
   }
   await openClient(SSMClient, { region }).send(
     new PutParameterCommand({

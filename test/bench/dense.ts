@@ -24,7 +24,7 @@ interface Result extends Record<string, unknown> {
 
 const MATRIX = {
   allocations: "10,30,100,300",
-  "nomad-ms": "20,100,500,1500",
+  "nomad-ms": "20,100,500,1500,uneven",
   checks: "nomad,consul",
 };
 const MATRIX_STORIES = "replace,spot,spot-large";
@@ -42,7 +42,7 @@ export async function dense(flags: Flags): Promise<Record<string, unknown>[]> {
         .flatMap((allocations) =>
           axes["nomad-ms"]
             .split(",")
-            .map((ms) => ({ checks, allocations: +allocations, ms: +ms }) as Cell),
+            .map((ms) => ({ checks, allocations: +allocations, ...latencyOf(ms) }) as Cell),
         ),
     );
   const lines: Record<string, unknown>[] = [];
@@ -60,9 +60,16 @@ export async function dense(flags: Flags): Promise<Record<string, unknown>[]> {
   return lines;
 }
 
-function meetsTargetsOf(story: string, { allocations, ms, checks }: Cell, result: Result): boolean {
+/** `uneven`: Nomad answers in 20 ms, but one answer in twenty takes 10 s. */
+function latencyOf(flag: string): Pick<Cell, "ms" | "slowEvery"> {
+  return flag === "uneven" ? { ms: 20, slowEvery: 20 } : { ms: +flag };
+}
+
+function meetsTargetsOf(story: string, cell: Cell, result: Result): boolean {
+  const { allocations, ms, checks, slowEvery } = cell;
   const { isDone, seconds, roundTrips, alarms } = result;
   if (!isDone || (ms <= QUIET_MILLISECONDS && alarms.length > 0)) return false;
+  if (slowEvery && story === "replace") return seconds <= 900;
   if (story.startsWith("spot")) return seconds <= 25;
   if (story !== "replace") return true;
   if (checks === "consul") return roundTrips <= 35 && seconds <= 60;

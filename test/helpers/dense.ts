@@ -7,6 +7,8 @@ export interface Cell {
   readonly allocations: number;
   /** The time for each of Nomad's answers. */
   readonly ms: number;
+  /** One answer in so many takes 10 s instead. */
+  readonly slowEvery?: number;
   /** @default "nomad" */
   readonly checks?: "nomad" | "consul";
 }
@@ -20,7 +22,7 @@ interface DenseOptions extends Partial<Options> {
 
 /** Four nodes that are half full. The allocations of a node belong to different jobs. Nomad is slow, but answers every request. */
 export async function denseCluster(
-  { allocations, ms, checks = "nomad" }: Cell,
+  { allocations, ms, slowEvery, checks = "nomad" }: Cell,
   { job, isSettled, ...options }: DenseOptions = {},
 ): Promise<RealLimits> {
   const world = new RealLimits({ nodes: 4, slots: 2 * allocations, ...options });
@@ -28,6 +30,9 @@ export async function denseCluster(
   await world.startServices(allocations, (n) => ({ check, distinctHosts: true, ...job?.(n) }));
   if (isSettled) await world.clock.advance(400);
   world.milliseconds.nomad = ms;
+  if (slowEvery)
+    world.latencyOf = (server, count) =>
+      server === "nomad" && count % slowEvery === 0 ? 10_000 : undefined;
   return world;
 }
 

@@ -3,7 +3,10 @@ import { createNotificationTopic } from "../../local/aws/sns.ts";
 import { MemoryTable } from "../../local/aws/table.ts";
 import { VirtualClock } from "../../local/clock.ts";
 import { ModelCluster } from "../../local/cluster.ts";
+import { Delays } from "../../local/delays.ts";
 import { modelSurroundings } from "../../local/in-process.ts";
+import { LambdaModel } from "../../local/lambda.ts";
+import type { NetworkModel } from "../../local/network.ts";
 import type { JobInput } from "../../local/nomad/state.ts";
 import { startServerFunctions } from "../../local/servers/deployment.ts";
 import { SlackModel } from "../../local/slack.ts";
@@ -100,18 +103,25 @@ export function configure(cluster: ModelCluster, settings: object): Config {
   return config;
 }
 
-/** Starts all of Drover's functions beside the cluster. @returns their table. */
+/**
+ * Starts all of Drover's functions beside the cluster.
+ * @param network makes their calls take time. They then run as in Lambda, with its timeouts.
+ * @returns their table.
+ */
 export function attach(
   cluster: ModelCluster,
   config: Config,
   onError?: (error: unknown) => void,
+  network?: NetworkModel,
 ): MemoryTable {
   const { aws } = cluster;
   createNotificationTopic(aws, config);
   const table = new MemoryTable();
   const receivers = { slack: new SlackModel(aws.clock) };
+  const models = modelSurroundings(cluster, table);
   startServerFunctions(aws, config, {
-    surroundings: { ...modelSurroundings(cluster, table), ...receivers },
+    surroundings: { ...(network?.before(models) ?? models), ...receivers },
+    ...(network && { lambda: new LambdaModel(aws.clock, new Delays(aws.clock)) }),
     ...{ metrics: countIn(new Map()), functions: functionsOf, onError },
   });
   return table;

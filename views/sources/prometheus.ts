@@ -26,7 +26,11 @@ export async function askPrometheus<Value>(
   return ask(async () => {
     const server = managed && !address ? await findWorkspace(managed) : parseAddress(address);
     const options = { address: server.address, requestTimeoutSeconds: 20, maxSockets: 5 };
-    const transport = createNodeTransport({ ...options, proxyEnv: server.proxyEnv });
+    const transport = createNodeTransport({
+      ...options,
+      proxyEnv: server.proxyEnv,
+      isIdleTimeout: true,
+    });
     return read(createRangeQuery(transport, server.sign)).finally(() => transport.close());
   });
 }

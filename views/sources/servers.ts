@@ -62,6 +62,7 @@ export async function askServer<Value>(
       token: async () => token,
       ...(tls && { tls }),
       requestTimeoutSeconds: 10,
+      isIdleTimeout: true,
       maxSockets: sockets,
       retry: { retries: 0 },
     },

@@ -30,6 +30,8 @@ export interface ApiClientOptions {
   readonly tls?: TlsOptions;
   /** The timeout of each attempt, from getting a connection to the end of the response. @default 5 */
   readonly requestTimeoutSeconds?: number;
+  /** Each part of a response restarts that timeout. @default false */
+  readonly isIdleTimeout?: boolean;
   /** The maximum of concurrent connections. @default 5 */
   readonly maxSockets?: number;
   /** The advice in the error if the server does not respond. @default check the address setting */
@@ -66,10 +68,16 @@ export function openApi(
   options: ApiClientOptions,
   common: CommonParameters = {},
 ): { readonly http: ApiHttp; readonly transport: Transport; close(): void } {
-  const { servers, tls, requestTimeoutSeconds = 5, maxSockets = 5 } = options;
+  const { servers, tls, requestTimeoutSeconds = 5, maxSockets = 5, isIdleTimeout } = options;
   const { now = () => performance.now() } = options;
   const open = (address: string) =>
-    createNodeTransport({ address, ...(tls && { tls }), requestTimeoutSeconds, maxSockets });
+    createNodeTransport({
+      address,
+      ...(tls && { tls }),
+      requestTimeoutSeconds,
+      maxSockets,
+      isIdleTimeout,
+    });
   const transport =
     options.transport ??
     (servers ? createFailoverTransport(servers, open, now) : open(options.address));

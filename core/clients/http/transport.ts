@@ -75,6 +75,8 @@ interface NodeTransportOptions {
   readonly proxyEnv?: ProxyEnv | undefined;
   /** The timeout of a whole exchange, including reading the body. */
   readonly requestTimeoutSeconds: number;
+  /** Each part of a response restarts the timeout. That suits the command, which has no deadline, and may have a slow line. */
+  readonly isIdleTimeout?: boolean | undefined;
   /** The maximum of concurrent connections. Further requests wait for a free connection, within their timeout. */
   readonly maxSockets: number;
 }
@@ -131,7 +133,8 @@ export function createNodeTransport(options: NodeTransportOptions): Transport {
         response.headers["content-encoding"] === "gzip" && response.statusCode !== 204
           ? pipeline(response.body, createGunzip(), () => {})
           : response.body;
-      const body = await readText(content, request.maxResponseBytes);
+      const onChunk = options.isIdleTimeout ? () => timer.refresh() : undefined;
+      const body = await readText(content, request.maxResponseBytes, onChunk);
       return { status: response.statusCode, headers: response.headers, body };
     } catch (cause) {
       if (cause instanceof ResponseTooLargeError) throw cause;
@@ -148,10 +151,15 @@ export function createNodeTransport(options: NodeTransportOptions): Transport {
   return { address: options.address, send, close: () => handler.destroy() };
 }
 
-async function readText(body: Readable, maxResponseBytes = 32_000_000): Promise<string> {
+async function readText(
+  body: Readable,
+  maxResponseBytes = 32_000_000,
+  onChunk?: () => void,
+): Promise<string> {
   const chunks: Buffer[] = [];
   let length = 0;
   for await (const chunk of body) {
+    onChunk?.();
     length += chunk.length;
     if (length > maxResponseBytes)
       throw new ResponseTooLargeError(`the answer is longer than ${maxResponseBytes / 1e6} MB`);

@@ -27,6 +27,8 @@ interface FollowOptions {
   readonly onLine: (line: string) => void;
   /** Called for each of Nomad's frames. A quiet log has one a second. */
   readonly onFrame: () => void;
+  /** Called when the stream is requested, and for each part of a frame. On a slow line, a whole frame takes long. */
+  readonly onActivity?: () => void;
 }
 
 /** About the longest delay that a Node.js timer supports. */
@@ -43,7 +45,7 @@ const Frame = z.object({ Data: z.string().default("") });
 export async function followLog(
   http: ApiHttp,
   log: LogRef,
-  { bytes, signal, onLine, onFrame }: FollowOptions,
+  { bytes, signal, onLine, onFrame, onActivity }: FollowOptions,
 ): Promise<void> {
   // Only the length of the tail shows whether the stream will begin within a line.
   const isPartial = bytes > 0 && isCutOff(await readTail(http, log, bytes), bytes);
@@ -51,6 +53,7 @@ export async function followLog(
   const decoder = new StringDecoder();
   let rest = "";
   const onText = (text: string): void => {
+    onActivity?.();
     rest = `${rest}${text}`.replace(FRAME, (frame) => {
       onFrame();
       splitter.write(decoder.write(Buffer.from(Frame.parse(JSON.parse(frame)).Data, "base64")));
@@ -58,6 +61,7 @@ export async function followLog(
     });
   };
   const call = callFor(log, bytes, "follow");
+  onActivity?.();
   try {
     await http.send({ ...call, onText, signal, singleTryTimeoutSeconds: FOLLOW_SECONDS });
   } catch (error) {

@@ -1,6 +1,7 @@
 import { MemoryTable } from "../../../local/aws/table.ts";
 import { plusSeconds, VirtualClock } from "../../../local/clock.ts";
 import { ModelCluster } from "../../../local/cluster.ts";
+import { NetworkModel } from "../../../local/network.ts";
 import { LOCAL_BUS } from "../../../local/stack/stack.ts";
 import { AS_FOUND } from "../../helpers/attached.ts";
 import { attachLoadBalancer, INGRESS } from "../../helpers/load-balancer.ts";
@@ -22,6 +23,8 @@ export interface Story {
   readonly isUnpinned?: boolean;
   /** The group has a target group with the default delay, and a system job as its ingress. */
   readonly hasLoadBalancer?: boolean;
+  /** How long Nomad needs for each answer from the incident on. The functions then have their deployed limits. */
+  readonly nomadMs?: number;
   /** The job whose node is hit. */
   readonly hits: string;
   /** After this many seconds a passing fault ends, or the owner repairs it. */
@@ -54,6 +57,7 @@ export class Twin extends ModelCluster {
   readonly side: Side;
   group;
   loadBalancer;
+  network?: NetworkModel;
 
   constructor(story: Story, side: Side) {
     const settings = { binPacking: true, hasProbes: false, nomadServers: 3, seed: story.seed };
@@ -76,11 +80,13 @@ export class Twin extends ModelCluster {
       mode,
       nodeNames: "host-name",
       groups: [entry],
-      ...(/Drain Nodes/.test(story.incident) && { runbooks }),
+      ...(/Drain Nodes|^roll$/.test(story.incident) && { runbooks }),
     });
     if (side === "script") runDrainScript(this);
-    else if (side !== "plain")
-      this.table = attach(this, config, (error) => this.errors.push(String(error)));
+    else if (side !== "plain") {
+      if (story.nomadMs) this.network = new NetworkModel(this.clock, config);
+      this.table = attach(this, config, (error) => this.errors.push(String(error)), this.network);
+    }
   }
 
   createGroup(more: object): void {
@@ -147,22 +153,27 @@ export class Twin extends ModelCluster {
 
   /** With Drain Nodes where Drover acts, and otherwise with `nomad node drain`. */
   drainForDays(id: string): void {
-    if (this.side === "act") {
-      const Detail = JSON.stringify({ nodes: [id], for: "3d", why: "an investigation" });
-      const event = {
-        EventBusName: LOCAL_BUS,
-        Source: "drover.runbook",
-        DetailType: "Drain Nodes",
-        Detail,
-      };
-      this.aws.eventBridge.putEvents([event]);
-    } else {
+    if (this.side === "act")
+      this.ask("Drain Nodes", { nodes: [id], for: "3d", why: "an investigation" });
+    else {
       const drain = { deadlineNanoseconds: 3_600e9, ignoreSystemJobs: false };
       this.nomad.writes.drain(this.nomad.node(this.nodeId(id)), drain, {
         markEligible: false,
         meta: null,
       });
     }
+  }
+
+  /** With Roll Group where Drover acts, and otherwise with an instance refresh. */
+  roll(): void {
+    if (this.side !== "act") return void this.refresh();
+    this.group.launchTemplate.latest += 1;
+    this.ask("Roll Group", { group: this.group.name, why: "a new image" });
+  }
+
+  ask(DetailType: string, detail: object): void {
+    const event = { EventBusName: LOCAL_BUS, Source: "drover.runbook", DetailType };
+    this.aws.eventBridge.putEvents([{ ...event, Detail: JSON.stringify(detail) }]);
   }
 
   failHost(id: string): void {

@@ -35,6 +35,8 @@ export async function play(story: Story, side: Side, luck = 0, isTraced = false)
   const printTrace = isTraced ? trace(world, start, layout) : undefined;
   nomad.state.chance = chanceOf(1_000 * story.seed + luck);
 
+  if (world.network) world.network.milliseconds.nomad = story.nomadMs;
+
   const incident = INCIDENTS[story.incident] ?? SINGLE_INCIDENTS[story.incident];
   const result = incident(world, world.hostOf(story.hits));
   const repairs = [result].flat(2).filter((each) => typeof each === "function");
@@ -44,7 +46,7 @@ export async function play(story: Story, side: Side, luck = 0, isTraced = false)
 
   const down = Object.fromEntries(SERVICES.map((job) => [job, 0]));
   let capacityBack = 0;
-  const end = story.incident === "instance refresh" ? 7_200 : Math.max(4_800, story.lasts + 2_100);
+  const end = /refresh|^roll$/.test(story.incident) ? 7_200 : Math.max(4_800, story.lasts + 2_100);
   const isOver = () =>
     seconds() > busyUntil + 330 &&
     aws.ec2.list().filter(({ id }) => world.isUp(id)).length === world.group.desiredCapacity &&

@@ -82,7 +82,7 @@ export const INCIDENTS: Record<string, (world: Twin, id: string) => unknown> = {
   },
 };
 
-/** The table has one row for each of these, and no seed draws them. */
+/** The table has these only with some workloads, and no seed draws them. */
 export const SINGLE_INCIDENTS: typeof INCIDENTS = {
   "hung host beside Drain Nodes": (w, id) => {
     // Drover drains no node of a full pool. So the pool gets a spare node, and is full again once that is drained.
@@ -90,6 +90,7 @@ export const SINGLE_INCIDENTS: typeof INCIDENTS = {
     w.clock.in(180, () => w.drainForDays(w.working().at(-1)));
     w.clock.in(300, () => void w.hang(id, "lasting"));
   },
+  roll: (w) => w.roll(),
   "registry away for 90 minutes": (w) => {
     w.nomad.setJobFault("wiki", { how: "pull" });
     for (const each of w.nomad.serving("wiki")) w.nomad.failAllocation(each);
@@ -105,6 +106,12 @@ const WORKLOADS = {
 };
 
 const UNPINNED = { ...WORKLOADS.database, incident: "network cut", isUnpinned: true };
+
+const BESIDE_A_SLOW_NOMAD = [
+  ["Spot warning", "full pool"],
+  ["zone loss", "full pool"],
+  ["roll", "single replica"],
+] as const;
 
 /** Every incident with every workload, and a database that Nomad can start elsewhere without its data. */
 export const TABLE: readonly Story[] = [
@@ -132,6 +139,12 @@ export const TABLE: readonly Story[] = [
     workload: "single replica",
     lasts: 5_400,
   },
+  ...[500, 1_500].flatMap((nomadMs) =>
+    BESIDE_A_SLOW_NOMAD.map(([incident, workload]) => ({
+      ...{ ...WORKLOADS[workload], incident, nomadMs },
+      workload: `${workload}, Nomad at ${nomadMs} ms`,
+    })),
+  ),
 ];
 
 export const chanceOf = (seed: number): (() => number) => new TimeAndChance(undefined, seed).chance;
