@@ -1,3 +1,4 @@
+import { RUNS_PARTITION } from "../../../core/contracts/stored/table.ts";
 import { MemoryTable } from "../../../local/aws/table.ts";
 import { plusSeconds, VirtualClock } from "../../../local/clock.ts";
 import { ModelCluster } from "../../../local/cluster.ts";
@@ -170,6 +171,11 @@ export class Twin extends ModelCluster {
     this.group.launchTemplate.latest += 1;
     this.ask("Roll Group", { group: this.group.name, why: "a new image" });
   }
+
+  isRolling = (): boolean =>
+    this.table
+      .partition(RUNS_PARTITION)
+      .some(({ runbook, finished }) => runbook === "Roll Group" && !finished);
 
   ask(DetailType: string, detail: object): void {
     const event = { EventBusName: LOCAL_BUS, Source: "drover.runbook", DetailType };

@@ -6,7 +6,7 @@ export interface Run {
   readonly layout: string;
   /** The seconds for which each service was down. One that never returns is down until the story's end. */
   readonly down: Readonly<Record<string, number>>;
-  /** Lost batch runs, failed invocations, and lost data: 1 if a complete snapshot or a volume in Recycle Bin is left, otherwise 2. */
+  /** Lost batch runs, failed invocations, unfinished rolls, and lost data: 1 if a complete snapshot or a volume in Recycle Bin is left, otherwise 2. */
   readonly losses: Readonly<Record<string, number>>;
   /** The seconds for which a target of the load balancer has lacked its ingress. */
   readonly withoutIngress: number;
@@ -49,6 +49,7 @@ export async function play(story: Story, side: Side, luck = 0, isTraced = false)
   const end = /refresh|^roll$/.test(story.incident) ? 7_200 : Math.max(4_800, story.lasts + 2_100);
   const isOver = () =>
     seconds() > busyUntil + 330 &&
+    !world.isRolling() &&
     aws.ec2.list().filter(({ id }) => world.isUp(id)).length === world.group.desiredCapacity &&
     ![...unfinished].some((job) => world.answering(job).length > 0);
   while (seconds() < end && !isOver()) {
@@ -71,6 +72,7 @@ export async function play(story: Story, side: Side, luck = 0, isTraced = false)
     "db data": world.isUp(dataHost) ? 0 : withoutHost,
     "queue data": nomad.disksLeftBehind().length > 0 ? 2 : 0,
     invocations: world.errors.length,
+    "unfinished rolls": Number(world.isRolling()),
   };
   const withoutIngress = world.loadBalancer?.secondsWithoutIngress ?? 0;
   return { layout, down, losses, withoutIngress, terminations };
