@@ -78,10 +78,9 @@ export class Roll {
 
   /** @returns a value for each id, in their order. */
   readEach<Name extends keyof NodeParts>(part: Name, ids: readonly NodeId[]): NodeParts[Name][] {
-    const known = this.#view.byNode[part] as Map<NodeId, NodeParts[Name]> | PortError | undefined;
-    if (known instanceof PortError) throw known;
+    const known = this.#view.byNode[part] as Map<NodeId, NodeParts[Name]> | undefined;
     const missing = ids.filter((id) => !known?.has(id));
-    if (missing.length > 0) throw new Unread({ part, ids: missing });
+    if (missing.length > 0) throw this.#view.errors?.[part] ?? new Unread({ part, ids: missing });
     return ids.map((id) => known?.get(id) as NodeParts[Name]);
   }
 
