@@ -7,8 +7,10 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { getCACertificates, setDefaultCACertificates } from "node:tls";
 import { afterAll, expect, it, onTestFinished, vi } from "vitest";
 import { copySoftware } from "../../cli/commands/software.ts";
+import { followLogs } from "../../cli/follow-logs.ts";
 import { fetchBody, progressOf, upload } from "../../cli/transfer.ts";
 import { createNodeTransport } from "../../core/clients/http/transport.ts";
+import { PortError } from "../../core/engine/ports/index.ts";
 import { explain } from "../../views/errors.ts";
 import { outsideGate } from "../helpers/gate.ts";
 import { REPOSITORY } from "../helpers/samples.ts";
@@ -133,6 +135,31 @@ it("so does an answer of the cluster's servers to the command, but not to a func
   const timeout = expect.stringContaining("no complete response within 1.5 s");
   const results = await Promise.all([read("/", true), read("/silent", true), read("/", false)]);
   expect(results).toEqual([25, timeout, timeout]);
+});
+
+it("a followed log stays open while one frame takes a minute", async () => {
+  vi.useFakeTimers({ toFake: ["Date"] });
+  onTestFinished(() => void vi.useRealTimers());
+  const frame = JSON.stringify({ Data: btoa("a line that arrives byte by byte\n") });
+  const http = {
+    async send({ onText, signal }) {
+      for (const byte of onText ? frame : "") {
+        await sleep(50);
+        if (signal.aborted) return;
+        vi.setSystemTime(Date.now() + 1_000);
+        onText(byte);
+      }
+    },
+  };
+  const lines = [];
+  let polls = 0;
+  const find = async () => {
+    if (lines.length > 0 || ++polls > 30) throw new PortError("nomad", "denied", "the end");
+    return [{ allocation: "a", task: "t", stream: "stdout", isRunning: true }];
+  };
+  const printLine = (_log, line: string) => lines.push(line);
+  await expect(followLogs(http, { find, done: [], printLine })).rejects.toThrow("the end");
+  expect(lines[0]).toBe("a line that arrives byte by byte");
 });
 
 it.each([

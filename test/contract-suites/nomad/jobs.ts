@@ -15,7 +15,15 @@ export interface TestJob {
   /** At the end of that, and without another try. */
   readonly fails?: boolean;
   /** How its task fails on every node. */
-  readonly fault?: "setup" | "driver" | "crash" | "check" | "hang" | "template" | "vault";
+  readonly fault?:
+    | "setup"
+    | "driver"
+    | "crash"
+    | "check"
+    | "hang"
+    | "template"
+    | "download"
+    | "vault";
   /** More for its task. */
   readonly task?: object;
   readonly parameterized?: boolean;

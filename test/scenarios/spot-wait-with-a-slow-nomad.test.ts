@@ -1,0 +1,77 @@
+// The pool is full, so the single replicas of an interrupted node fit nowhere. Without Drover they would serve for two more minutes.
+import { expect, it } from "vitest";
+import { denseCluster, untilDrain } from "../helpers/dense.ts";
+import { gateRow, outsideGate } from "../helpers/gate.ts";
+
+async function warned(ms: number, job = () => ({})) {
+  const world = await denseCluster({ allocations: 15, ms }, { slots: 16, spot: true, job });
+  const { cluster, first } = world;
+  const singles = cluster.running(first).filter(({ job }) => job.count === 1);
+  cluster.aws.ec2.interruptSpot(first);
+  const down = () => singles.filter(({ job }) => cluster.nomad.serving(job.id).length === 0).length;
+  return { world, clock: world.clock, down };
+}
+
+it.each(gateRow([1_500, 800, 300, 20]))(
+  "a single replica that fits nowhere serves for 80 s after a Spot warning if Nomad answers in %i ms",
+  async (ms) => {
+    const { world, clock, down } = await warned(ms);
+    await clock.advance(80);
+    expect(down()).toBe(0);
+    await clock.advance(50);
+    expect(world.killed).toBe(0);
+  },
+);
+
+it("the decision to wait stands if Nomad then becomes too slow for another", async () => {
+  const { world, clock, down } = await warned(20);
+  await clock.advance(10);
+  world.milliseconds.nomad = 4_000;
+  await clock.advance(70);
+  expect(down()).toBe(0);
+  await clock.advance(50);
+  expect(world.killed).toBe(0);
+});
+
+outsideGate(() => {
+  it.each([1_500, 2_500, 4_000])(
+    "a task that needs 25 s to stop is not killed if Nomad slows down to %i ms during the wait",
+    async (ms) => {
+      const tasks = [{ killTimeoutSeconds: 30, shutdownDelaySeconds: 0 }];
+      for (const afterSeconds of [10, 13, 16, 19, 22]) {
+        const { world, clock } = await warned(20, () => ({ tasks, stopTakesSeconds: 25 }));
+        await clock.advance(afterSeconds);
+        world.milliseconds.nomad = ms;
+        await clock.advance(130);
+        expect(world.killed, `after ${afterSeconds} s`).toBe(0);
+      }
+    },
+  );
+
+  it("the drain begins as soon as there is capacity, although Nomad is slow", async () => {
+    const { world, clock } = await warned(1_500);
+    await clock.advance(30);
+    const { nomad } = world.cluster;
+    const own = new Set(world.cluster.running(world.first).map(({ job }) => job.id));
+    for (const { id } of nomad.state.jobs.values()) if (!own.has(id)) nomad.stopJob(id);
+    expect(await untilDrain(world, 90)).toBeLessThan(40);
+  });
+});
+
+it("a slow Nomad does not make a pair on the warned node wait for a replica that fits nowhere", async () => {
+  const world = await denseCluster({ allocations: 15, ms: 20 }, { spot: true });
+  const { cluster, clock, first } = world;
+  const setEligible = (eligible: boolean) => {
+    for (const id of world.instances.slice(1))
+      cluster.nomad.node(cluster.nodeId(id)).eligible = eligible;
+  };
+  setEligible(false);
+  cluster.nomad.registerJob({ id: "pinned", check: true, onlyNodeId: cluster.nodeId(first) });
+  cluster.nomad.registerJob({ id: "pair", check: true, count: 2, warmUpSeconds: 10 });
+  await clock.advance(40);
+  setEligible(true);
+  world.milliseconds.nomad = 1_500;
+  cluster.aws.ec2.interruptSpot(first);
+  await world.wait(() => cluster.nomad.serving("pair").length === 0, 130);
+  expect(cluster.nomad.serving("pair")).toHaveLength(2);
+});
