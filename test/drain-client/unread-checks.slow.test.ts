@@ -40,6 +40,23 @@ it("a replacement whose checks can't be read keeps the instance, and is not call
   expect(progress.harm).toBeUndefined();
 });
 
+it("a second replica whose checks can't be read after a scale-in is not reported as downtime", async () => {
+  const ports = (all) => {
+    const checkResult = async (job, id) => {
+      if (world.running().length > 0) return all.nomad.checkResult(job, id);
+      throw new PortError("nomad", "unavailable", "no answer");
+    };
+    return { ...all, nomad: { ...all.nomad, checkResult } };
+  };
+  const shop = { id: "shop", check: true, meta: { drover_surge: "true" } };
+  const world = await Services.atWork({ ports }, shop);
+  const fewest = world.watch("shop");
+  world.scaleIn();
+  await world.finished();
+  expect(fewest()).toBe(1);
+  expect((await world.record()).finished.why).not.toContain("before the next one started");
+});
+
 it("no check is read while a starting replica blocks the drain anyway, and all are before it begins", async () => {
   const read = new Set();
   const { world } = await pair((id) => void read.add(id));

@@ -1,6 +1,7 @@
 // A drain sends all services of a node to an empty one, which downloads their images one after the other.
 import { expect, it } from "vitest";
 import { gateRow, outsideGate } from "../helpers/gate.ts";
+import { KeptCluster } from "../helpers/kept-cluster.ts";
 import { observedCluster, withHealing } from "../helpers/observed.ts";
 import { startOn } from "../helpers/placement.ts";
 
@@ -118,6 +119,18 @@ outsideGate(() => {
     },
   );
 });
+
+outsideGate(() =>
+  it("a job on a kept volume that a download has delayed beyond its deadline is not called unhealthy", async () => {
+    const cluster = await KeptCluster.started({ job: { warmUpSeconds: 150 } });
+    const { world, first } = cluster;
+    const { advance } = slowDownloads(world, ["db"], () => 200);
+    cluster.replace();
+    for (let seconds = 0; seconds < 1_200; seconds += 2) await advance(2);
+    expect(world.nomad.serving("db")).toMatchObject([{ health: false }]);
+    expect(world.record(first).progress.harm).toBeUndefined();
+  }),
+);
 
 /** Rolls three nodes with single replicas. @returns for how long one of those was down. */
 async function downtimeOf(
