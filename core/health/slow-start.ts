@@ -37,34 +37,41 @@ function hasJustStarted({ state, startedAt }: TaskOutcome, now: Date): boolean {
   return secondsBetween(startedAt, now) < PROGRESS_SECONDS;
 }
 
+/** What shows the health of a replica that has started late. Both have read its checks. */
+interface LaterEvidence {
+  /** The list of services; undefined if there is no current one. */
+  readRows(): Promise<readonly ServiceRow[] | undefined>;
+  /** A drain has given up on a replacement. */
+  readonly hasDrainFailed: boolean;
+}
+
 /**
- * Revises Nomad's verdict on the slow replicas. They have none while they are still starting. After
- * that they are healthy if the list of services confirms it, since that reads their checks.
+ * Revises Nomad's verdict on the slow replicas. They have none while they are still starting, or
+ * while there is no later evidence.
  * @param all the allocations of the slow replicas' nodes and jobs.
- * @param readRows returns undefined if there is no current list.
  */
 export async function rejudgeSlowStarts(
   all: readonly TaskOutcome[],
   now: Date,
-  readRows: () => Promise<readonly ServiceRow[] | undefined>,
+  { readRows, hasDrainFailed }: LaterEvidence,
 ): Promise<TaskOutcome[]> {
   const doubted = new Set(all.filter((each) => each.slowStart && startedUnhealthy(each)));
   const rows = doubted.values().some(hasStartedLate) ? await readRows() : undefined;
-  const isConfirmed = (of: TaskOutcome): boolean => {
+  const isHealthy = (of: TaskOutcome): boolean | undefined => {
+    if (isStillStarting(of, all, now)) return undefined;
+    if (!hasStartedLate(of)) return false;
     const row = rows?.find((each) => rowKey(each) === rowKey(of));
+    if (!row) return hasDrainFailed ? false : undefined;
     // The list may not know yet of a replica that has just started.
     const others = all.filter(
       (each) =>
         each !== of && isSameTaskGroup(each, of) && mayServe(each) && !hasJustStarted(each, now),
     );
-    return row !== undefined && row.healthy >= Math.min(others.length + 1, row.desired);
+    return row.healthy >= Math.min(others.length + 1, row.desired);
   };
   return all.map((each) => {
-    if (!doubted.has(each)) return each;
-    if (isStillStarting(each, all, now))
-      return { ...rejudged(each, undefined), failure: undefined };
-    const isHealthy = hasStartedLate(each) && isConfirmed(each);
-    return isHealthy ? { ...rejudged(each, true), failure: undefined } : each;
+    const verdict = doubted.has(each) && isHealthy(each);
+    return verdict === false ? each : { ...rejudged(each, verdict), failure: undefined };
   });
 }
 
