@@ -3,8 +3,8 @@ import { expect, it } from "vitest";
 import { denseCluster, untilDrain } from "../helpers/dense.ts";
 import { gateRow, outsideGate } from "../helpers/gate.ts";
 
-async function warned(ms: number, job = () => ({})) {
-  const world = await denseCluster({ allocations: 15, ms }, { slots: 16, spot: true, job });
+async function warned(ms: number, options = {}) {
+  const world = await denseCluster({ allocations: 15, ms }, { slots: 16, spot: true, ...options });
   const { cluster, first } = world;
   const singles = cluster.running(first).filter(({ job }) => job.count === 1);
   cluster.aws.ec2.interruptSpot(first);
@@ -12,10 +12,13 @@ async function warned(ms: number, job = () => ({})) {
   return { world, clock: world.clock, down };
 }
 
-it.each(gateRow([1_500, 800, 300, 20]))(
-  "a single replica that fits nowhere serves for 80 s after a Spot warning if Nomad answers in %i ms",
-  async (ms) => {
-    const { world, clock, down } = await warned(ms);
+/** At 1.5 s, reading so many nodes leaves no time for the services. */
+const LARGE = { nodes: 20, slots: 15 };
+
+it.each(gateRow([[1_500, LARGE], ...[1_500, 800, 300, 20].map((ms) => [ms, {}])]))(
+  "a single replica that fits nowhere serves for 80 s after a Spot warning if Nomad answers in %i ms: %j",
+  async (ms, pool) => {
+    const { world, clock, down } = await warned(ms, pool);
     await clock.advance(80);
     expect(down()).toBe(0);
     await clock.advance(50);
@@ -39,7 +42,7 @@ outsideGate(() => {
     async (ms) => {
       const tasks = [{ killTimeoutSeconds: 30, shutdownDelaySeconds: 0 }];
       for (const afterSeconds of [10, 13, 16, 19, 22]) {
-        const { world, clock } = await warned(20, () => ({ tasks, stopTakesSeconds: 25 }));
+        const { world, clock } = await warned(20, { job: () => ({ tasks, stopTakesSeconds: 25 }) });
         await clock.advance(afterSeconds);
         world.milliseconds.nomad = ms;
         await clock.advance(130);
@@ -58,20 +61,25 @@ outsideGate(() => {
   });
 });
 
-it("a slow Nomad does not make a pair on the warned node wait for a replica that fits nowhere", async () => {
-  const world = await denseCluster({ allocations: 15, ms: 20 }, { spot: true });
-  const { cluster, clock, first } = world;
-  const setEligible = (eligible: boolean) => {
-    for (const id of world.instances.slice(1))
-      cluster.nomad.node(cluster.nodeId(id)).eligible = eligible;
-  };
-  setEligible(false);
-  cluster.nomad.registerJob({ id: "pinned", check: true, onlyNodeId: cluster.nodeId(first) });
-  cluster.nomad.registerJob({ id: "pair", check: true, count: 2, warmUpSeconds: 10 });
-  await clock.advance(40);
-  setEligible(true);
-  world.milliseconds.nomad = 1_500;
-  cluster.aws.ec2.interruptSpot(first);
-  await world.wait(() => cluster.nomad.serving("pair").length === 0, 130);
-  expect(cluster.nomad.serving("pair")).toHaveLength(2);
-});
+it.each(gateRow([4, 2]))(
+  "%i replicas that are all on the warned node don't wait for a job that fits nowhere",
+  async (count) => {
+    const world = await denseCluster(
+      { allocations: 4, ms: 20 },
+      { nodes: 20, slots: 16, spot: true },
+    );
+    const { cluster, clock, first } = world;
+    const setEligible = (eligible: boolean) => {
+      for (const id of world.instances.slice(1))
+        cluster.nomad.node(cluster.nodeId(id)).eligible = eligible;
+    };
+    setEligible(false);
+    cluster.nomad.registerJob({ id: "pinned", check: true, onlyNodeId: cluster.nodeId(first) });
+    cluster.nomad.registerJob({ id: "web", check: true, count });
+    await clock.advance(60);
+    setEligible(true);
+    world.milliseconds.nomad = 1_500;
+    cluster.aws.ec2.interruptSpot(first);
+    expect(await untilDrain(world, 120)).toBeLessThan(45);
+  },
+);
