@@ -76,7 +76,7 @@ export async function upload(
 ): Promise<void> {
   const s3 = openClient(S3Client, { ...options, logger: SILENT });
   const { Body: content } = object;
-  function* chunks(): Generator<Buffer> {
+  function* chunks(): Generator<Uint8Array> {
     for (let at = 0; at < content.length; at += CHUNK_BYTES) {
       yield content.subarray(at, at + CHUNK_BYTES);
       onProgress?.(Math.min(at + CHUNK_BYTES, content.length), content.length);
