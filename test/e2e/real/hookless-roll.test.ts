@@ -1,14 +1,8 @@
-import { readFileSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
 import { expect, it } from "vitest";
 import { RunEvent } from "../../../core/contracts/events/outcomes.ts";
-import { ENVIRONMENT } from "../../../core/contracts/names.ts";
 import { operator } from "../../contract-suites/nomad/clusters.ts";
 import { jobBody } from "../../contract-suites/nomad/jobs.ts";
-import { withHealing } from "../../helpers/observed.ts";
-import { createDroversToken } from "../world/pools.ts";
-import { backdateLeaders } from "../world/sweep.ts";
-import { startTeam } from "../world/team.ts";
+import { startTeamWithDrover } from "../world/attach.ts";
 
 const OLD = [1, 2, 3].map((n) => `i-00000000000b0b00${n}`);
 const BOOT_SECONDS = 150;
@@ -18,14 +12,7 @@ const timeout = 1_500_000;
 it("a group without a launch hook is rolled without an alarm, although its nodes register late", {
   timeout,
 }, async () => {
-  const startedAt = new Date();
-  const { nomad, aws, folder, run, alarms } = await startTeam(OLD, {}, BOOT_SECONDS);
-  writeFileSync(join(folder, "token.txt"), await createDroversToken(nomad));
-  await run("drover init --group nomad-clients --token-file token.txt --yes");
-  const file = join(folder, "drover.yaml");
-  writeFileSync(file, withHealing(readFileSync(file, "utf8")));
-  await run("drover deploy");
-  await backdateLeaders(startedAt, process.env[ENVIRONMENT.table]);
+  const { nomad, aws, run, alarms } = await startTeamWithDrover(OLD, {}, BOOT_SECONDS);
   const get = (path: string) => operator(nomad, "GET", `/v1/${path}`);
   await operator(nomad, "POST", "/v1/jobs", jobBody({ id: "web", count: 3 }));
   await expect.poll(async () => (await get("job/web/deployment"))?.Status).toBe("successful");

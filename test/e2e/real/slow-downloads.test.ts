@@ -1,16 +1,10 @@
-import { readFileSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
-import { join } from "node:path";
 import { expect, it, onTestFinished } from "vitest";
 import { RunEvent } from "../../../core/contracts/events/outcomes.ts";
-import { ENVIRONMENT } from "../../../core/contracts/names.ts";
 import { operator } from "../../contract-suites/nomad/clusters.ts";
 import { jobBody } from "../../contract-suites/nomad/jobs.ts";
-import { withHealing } from "../../helpers/observed.ts";
-import { createDroversToken } from "../world/pools.ts";
-import { backdateLeaders } from "../world/sweep.ts";
-import { startTeam } from "../world/team.ts";
+import { startTeamWithDrover } from "../world/attach.ts";
 
 const OLD = [1, 2].map((n) => `i-00000000000d0d00${n}`);
 const JOBS = Array.from({ length: 8 }, (_, n) => `service-${n}`);
@@ -38,15 +32,8 @@ async function startArtifactServer() {
 it("a roll to a good image finishes although artifacts queue for eight minutes", {
   timeout,
 }, async () => {
-  const startedAt = new Date();
   const artifacts = await startArtifactServer();
-  const { nomad, aws, folder, run, alarms } = await startTeam(OLD);
-  writeFileSync(join(folder, "token.txt"), await createDroversToken(nomad));
-  await run("drover init --group nomad-clients --token-file token.txt --yes");
-  const file = join(folder, "drover.yaml");
-  writeFileSync(file, withHealing(readFileSync(file, "utf8")));
-  await run("drover deploy");
-  await backdateLeaders(startedAt, process.env[ENVIRONMENT.table]);
+  const { nomad, aws, run, alarms } = await startTeamWithDrover(OLD);
   const get = (path: string) => operator(nomad, "GET", `/v1/${path}`);
   for (const id of JOBS) {
     const task = { Artifacts: [{ GetterSource: `${artifacts.address}/${id}` }] };
