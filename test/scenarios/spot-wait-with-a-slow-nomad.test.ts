@@ -1,5 +1,7 @@
 // The pool is full, so the single replicas of an interrupted node fit nowhere. Without Drover they would serve for two more minutes.
 import { expect, it } from "vitest";
+import { play } from "../bench/twin/play.ts";
+import { TABLE } from "../bench/twin/stories.ts";
 import { denseCluster, untilDrain } from "../helpers/dense.ts";
 import { gateRow, outsideGate } from "../helpers/gate.ts";
 
@@ -50,6 +52,11 @@ outsideGate(() => {
       }
     },
   );
+
+  it("batch runs are stopped in time to be repeated, although the drain begins late", async () => {
+    const story = TABLE.find((each) => each.incident === "Spot warning" && each.nomadMs === 1_500);
+    expect((await play(story, "act")).losses["batch runs"]).toBe(0);
+  });
 
   it("the drain begins as soon as there is capacity, although Nomad is slow", async () => {
     const { world, clock } = await warned(1_500);
