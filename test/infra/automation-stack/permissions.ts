@@ -91,11 +91,7 @@ const NEVER_MADE: Partial<Record<FunctionName, string[]>> = {
   "register-node": ["secretsmanager:GetSecretValue", CA_OF_SERVERS, FINDING_SERVERS],
   "rotate-tokens": [CA_OF_SERVERS],
   // Images only in a cluster that Drover creates, and hooks only with keepTerminateHook: security/prefixes.ts checks that.
-  sweep: [
-    CA_OF_SERVERS,
-    "ec2:DescribeImages",
-    "autoscaling:PutLifecycleHook",
-  ],
+  sweep: [CA_OF_SERVERS, "ec2:DescribeImages", "autoscaling:PutLifecycleHook"],
   // It suspends a process only in pools that Drover creates: security/kept-volumes.ts checks that.
   "scale-pools": [CA_OF_SERVERS, FINDING_SERVERS, "autoscaling:SuspendProcesses"],
   "heal-node": [
