@@ -5,7 +5,7 @@ import {
 } from "@aws-sdk/client-eventbridge";
 import { EVENTS, kindOf } from "../core/contracts/events/events.ts";
 import { replayEntry } from "../core/contracts/events/replay.ts";
-import { UserError } from "../views/errors.ts";
+import { explain, UserError } from "../views/errors.ts";
 import { openClient } from "../views/sources/aws.ts";
 
 export type EventObject = Readonly<Record<string, unknown>>;
@@ -36,16 +36,32 @@ function belongsOnBus(event: EventObject): boolean {
 /**
  * Puts an event on its bus.
  * @returns the event id.
- * @throws {UserError} if the bus refuses the event.
+ * @param ifUncertain what the user can do if the event may have arrived.
+ * @throws {UserError} if the bus refuses the event, or its answer is lost.
  */
-export async function putOnBus(entry: PutEventsRequestEntry): Promise<string> {
-  const response = await openClient(EventBridgeClient).send(
-    new PutEventsCommand({ Entries: [entry] }),
-  );
+export async function putOnBus(
+  entry: PutEventsRequestEntry,
+  ifUncertain = "Check before you send it again",
+): Promise<string> {
+  const response = await openClient(EventBridgeClient)
+    .send(new PutEventsCommand({ Entries: [entry] }))
+    .catch((cause: unknown) => {
+      if (!(cause instanceof Error && mayHaveArrived(cause))) throw cause;
+      throw new UserError(
+        `the request may have reached Drover. ${ifUncertain}. AWS has not confirmed it: ${explain(cause)}`,
+      );
+    });
   const [result] = response.Entries ?? [];
   if (result?.EventId) return result.EventId;
   const why = `${result?.ErrorCode}: ${result?.ErrorMessage}`;
   throw new UserError(
     `${entry.EventBusName} refused the event: ${why} (check --bus, DROVER_BUS or the configuration)`,
   );
+}
+
+/** A refusal, an unknown host and a closed port show that a request has had no effect. These errors do not. */
+function mayHaveArrived(error: Error): boolean {
+  const { code, $fault } = error as { code?: string; $fault?: string };
+  const text = `${code} ${error.name} ${error.message}`;
+  return $fault === "server" || /ECONNRESET|EPIPE|ETIMEDOUT|TimeoutError|hang up/.test(text);
 }

@@ -27,7 +27,7 @@ export function groupsNamed(config: Config | undefined, name: string): string[] 
  * @throws {UserError} with the valid names.
  */
 export async function findGroup(
-  { config }: Deployment,
+  { config }: Pick<Deployment, "config">,
   name: string,
   json = false,
 ): Promise<string> {

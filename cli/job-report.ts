@@ -1,9 +1,11 @@
 import type { ServiceRow } from "../core/contracts/stored/services.ts";
 import { quoted } from "../core/contracts/util/text.ts";
 import { formatTime } from "../core/contracts/util/time.ts";
+import { cutLine } from "../views/format.ts";
 import { gapInActions, type JobAction, readActions } from "../views/job-actions.ts";
 import { type Batches, type BatchRow, KINDS, readRunsOf } from "../views/job-batches.ts";
 import { FAILURE_LINES, type Failure, readFailures } from "../views/job-failures.ts";
+import { readWhyIdle } from "../views/job-idle.ts";
 import {
   askJobMetrics,
   chartsOf,
@@ -18,6 +20,7 @@ import {
   type JobRef,
   nomadLink,
   readJobDetails,
+  runOf,
   uniqueName,
   usageOf,
   versionOf,
@@ -33,6 +36,8 @@ import { hang } from "./wrap.ts";
 /** What `drover services JOB` shows below the job's rows. A part is undefined if it was not read. */
 interface JobReport {
   readonly details: JobDetails | undefined;
+  /** Why a stopped job, or a batch job without a node, does not run. */
+  readonly whyIdle: string | undefined;
   readonly failures: readonly Failure[] | undefined;
   readonly runs: Batches | undefined;
   readonly actions: readonly JobAction[] | undefined;
@@ -46,9 +51,12 @@ export async function readJobReport(
   groups: readonly ServiceRow[],
   range: Range,
 ): Promise<JobReport> {
-  const launchesRuns = "kind" in job && job.kind === "launcher";
-  const [found, metrics, runs] = await Promise.all([
+  const row = "kind" in job ? job : undefined;
+  const launchesRuns = row?.kind === "launcher";
+  const state = { isStopped: row?.result === "stopped", isBatch: row !== undefined };
+  const [found, idle, metrics, runs] = await Promise.all([
     askJobs(variables, (http) => readJobDetails(http, job)),
+    askJobs(variables, (http) => readWhyIdle(http, job, state)),
     askJobMetrics({ config, table, variables }, job, range),
     launchesRuns ? askJobs(variables, (http) => readRunsOf(http, job)) : undefined,
   ]);
@@ -59,6 +67,7 @@ export async function readJobReport(
   ]);
   if (found.kind !== "said")
     printError(`No allocations are shown. ${describeMissingAnswer("Nomad", found)}`);
+  if (idle.kind === "failed") printError(describeMissingAnswer("The job's evaluations", idle));
   if (runs && runs.kind !== "said")
     printError(`No runs are shown. ${describeMissingAnswer("Nomad", runs)}`);
   if (actions.kind !== "said") printError(describeMissingAnswer("Drover's table", actions));
@@ -66,6 +75,7 @@ export async function readJobReport(
     printError(`No metrics are shown. ${describeMissingAnswer("Prometheus", metrics)}`);
   return {
     details,
+    whyIdle: answered(idle),
     failures,
     runs: runs && answered(runs),
     actions: answered(actions),
@@ -74,8 +84,9 @@ export async function readJobReport(
 }
 
 /** The keys of `--json`. What was not read is null. */
-export function jsonOf({ details, failures, runs, actions, metrics }: JobReport): object {
+export function jsonOf({ details, whyIdle, failures, runs, actions, metrics }: JobReport): object {
   const parts = {
+    whyIdle,
     failures,
     runs: runs?.rows,
     allocations: details?.allocations,
@@ -97,23 +108,33 @@ export function formatBatches(rows: readonly BatchRow[]): string {
 }
 
 export function printJobReport(job: JobRef, report: JobReport): void {
-  const { details, failures, runs, actions, metrics } = report;
+  const { details, whyIdle, failures, runs, actions, metrics } = report;
   const section = (title: string, head: string[], rows: string[][]): void =>
     print(`\n${title}${rows.length > 0 ? `\n${formatTable(head, rows)}` : ": none"}`);
+  if (whyIdle) print(hang("", whyIdle));
   for (const failure of failures ?? []) printFailure(failure);
-  if (runs?.rows)
-    print(`\nLatest runs${runs.rows[0] ? `\n${formatBatches(runs.rows)}` : ": none"}`);
+  if (runs) print(`\nLatest runs${runs.rows[0] ? `\n${formatBatches(runs.rows)}` : ": none"}`);
   for (const note of runs?.notes ?? []) print(hang("", note));
   if (details) {
     const { allocations, all, events } = details;
+    const hasRuns = allocations.some((each) => runOf(each, job));
     section(
       `Allocations${all.length > allocations.length ? ` (${allocations.length} of ${all.length})` : ""}`,
-      ["id", "group", "node", "version", "status", "CPU, MHz", "memory, MB", "checks"],
+      [
+        "id",
+        "group",
+        "node",
+        hasRuns ? "run" : "version",
+        "status",
+        "CPU, MHz",
+        "memory, MB",
+        "checks",
+      ],
       allocations.map((each) => [
         each.id.slice(0, 8),
         each.group,
         each.nodeName,
-        versionOf(each),
+        runOf(each, job) ?? versionOf(each),
         each.status,
         usageOf(each, "cpu"),
         usageOf(each, "memory"),
@@ -157,9 +178,9 @@ export function printJobReport(job: JobRef, report: JobReport): void {
 
 const MAX_LINE_LENGTH = 500;
 
-function printFailure({ allocation, at, why, log }: Failure): void {
+function printFailure({ allocation, at, why, log, stdout }: Failure): void {
   print(`\nFailed allocation ${allocation.slice(0, 8)}, ${formatTime(at)}\n${hang("  ", why)}`);
-  if (log) print(formatTail(log));
+  for (const tail of [log, stdout]) if (tail) print(formatTail(tail));
 }
 
 function formatTail(log: Tail): string {
@@ -168,11 +189,7 @@ function formatTail(log: Tail): string {
   if (lines.length === 0) return "  The task has written nothing.";
   const part =
     lines.length > FAILURE_LINES ? `, the last ${FAILURE_LINES} lines (drover logs has more)` : "";
-  const shown = lines
-    .slice(-FAILURE_LINES)
-    .map(
-      (line) => `  | ${line.slice(0, MAX_LINE_LENGTH)}${line.length > MAX_LINE_LENGTH ? "…" : ""}`,
-    );
+  const shown = lines.slice(-FAILURE_LINES).map((line) => `  | ${cutLine(line, MAX_LINE_LENGTH)}`);
   return [`  ${titleOf(log)}${part}:`, ...shown].join("\n");
 }
 

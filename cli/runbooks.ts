@@ -36,6 +36,7 @@ export async function requestRun(
   });
   const eventId = await putOnBus(
     busEntry({ ...event, detail: { ...detail, ...(by && { by }) } }, bus),
+    asked.id && `Sending it again with the same id, ${asked.id}, is safe`,
   );
   const runId = runIdOf(asked, eventId);
   return { asked, eventId, runId };

@@ -8,6 +8,12 @@ export function formatDuration(seconds: number): string {
   return seconds < 2 * DAY ? `${Math.round(seconds / 60)} min` : `${Math.round(seconds / DAY)} d`;
 }
 
+/** A line of a log. If it is longer than this, its beginning and how much is missing. */
+export function cutLine(line: string, maxLength: number): string {
+  const rest = line.length - maxLength;
+  return rest > 0 ? `${line.slice(0, maxLength)} … (${rest} more characters in drover logs)` : line;
+}
+
 /** The columns of a table in their order: the title for each field of its rows. */
 export type Columns<Row> = { readonly [Field in keyof Row]?: string };
 

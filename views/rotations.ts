@@ -5,6 +5,7 @@ import type {
 } from "../core/contracts/stored/rotation-item.ts";
 import { formatTime, secondsBetween } from "../core/contracts/util/time.ts";
 import { formatDuration } from "./format.ts";
+import { isCurrent } from "./freshness.ts";
 
 export type CredentialRow = Readonly<
   Record<"name" | "kind" | "age" | "next" | "state" | "waitsFor", string>
@@ -38,9 +39,27 @@ function next(record: RotationItem, now: Date): string {
   return plan.startedBy === "schedule" ? when : `${when}, by Secrets Manager`;
 }
 
+/** What a rotation does at each step that can wait. */
+const STEPS: Readonly<Record<string, string>> = {
+  "know-current": "checking the old credential",
+  mint: "creating",
+  test: "testing",
+  settle: "publishing",
+  promote: "publishing",
+  tell: "notifying consumers",
+  "verify-use": "awaiting consumers",
+  issue: "switching the issuer",
+  reissue: "reissuing certificates",
+  grace: "grace period",
+  "revoke-old": "revoking",
+  restore: "publishing",
+  "tell-old": "notifying consumers",
+  "revoke-new": "revoking",
+};
+
 function stateOf(record: RotationItem, now: Date): string {
   const { attempt, waiting, last, current, nothingSince } = record;
-  const step = waiting?.step ?? "starting";
+  const step = waiting ? (STEPS[waiting.step] ?? "in progress") : "starting";
   if (attempt) return attempt.takenBack ? `rolling back: ${step}` : step;
   if (nothingSince) return "empty";
   if (current?.expiresAt && current.expiresAt <= now) return "expired";
@@ -84,7 +103,7 @@ export function watchedRow(
   const { name, kind, state, createdAt, expiresAt, why } = credential;
   const age = createdAt ? formatDuration(secondsBetween(createdAt, now)) : "-";
   const checked = secondsBetween(lookedAt, now);
-  const isFresh = checked <= CHECK_IS_FRESH_SECONDS;
+  const isFresh = isCurrent({ at: lookedAt }, CHECK_IS_FRESH_SECONDS, now);
   const end = expiresAt ? `expires ${formatTime(expiresAt)}` : "-";
   return {
     name,

@@ -51,5 +51,8 @@ async function readAfterStop(
   const [end, last] = [lines.find(({ outcome }) => outcome), lines.at(-1)];
   if (!last) return { stage: "not begun", detail: "the run was stopped first" };
   if (!end) return { stage: "in progress", detail: last.text };
+  const wasNeverBegun = end.outcome === "released" && isBlocked(node);
+  if (wasNeverBegun)
+    return { stage: "blocked", detail: `until the run was stopped: ${node.state}` };
   return { stage: end.outcome ?? "", detail: end.why ?? "" };
 }

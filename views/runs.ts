@@ -29,13 +29,15 @@ export function runStateOf(run: ShownRun): string {
   const { finished, stopped, asked } = run;
   const state = finished || stopped ? `${stateOf(run)}: ${progressOf(run)}` : progressOf(run);
   if (!asked?.dryRun) return state;
-  return finished?.outcome === "done" ? `dry run: ${finished.why}` : `dry run, ${state}`;
+  return stateOf(run) === "done" ? `dry run: ${progressOf(run)}` : `dry run, ${state}`;
 }
 
 /** How a run has ended, or what it waits for. */
 export function progressOf(run: ShownRun): string {
   const { result, finished, waiting } = run;
-  if (finished) return (result ?? finished).why;
+  // Every other outcome counts the nodes itself.
+  const count = finished?.outcome === "stopped" && runProgress(run)?.text;
+  if (finished) return `${count ? `${count}; ` : ""}${(result ?? finished).why}`;
   const isOnlyProgress = waiting?.code === CODES.progress || waiting?.why === PERSIST_BEFORE_ACTING;
   const parts = [runProgress(run)?.text, !isOnlyProgress && waiting?.why].filter(Boolean);
   return `${parts.join("; ") || "begins"}${waiting?.detail ? `: ${waiting.detail}` : ""}`;

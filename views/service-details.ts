@@ -83,10 +83,20 @@ export async function readAllocations(http: ApiHttp, job: JobRef): Promise<JobAl
 
 /** Whether an allocation has failed, timed out or is lost, has started unhealthy, has just crashed, or fails its checks. */
 export function hasFailed(allocation: Omit<ShownAllocation, "reserved">): boolean {
-  const { status, isRunning, healthy, crashedAt, checks = [] } = allocation;
+  const { status, isRunning, healthy, checks = [] } = allocation;
   if (["failed", TIMED_OUT, "lost", "unknown"].includes(status) || healthy === false) return true;
-  const hasJustCrashed = crashedAt && secondsBetween(crashedAt, new Date()) < RECENT_MINUTES * 60;
-  return isRunning && (hasJustCrashed || checks.some((check) => check.status === "failure"));
+  return (
+    isRunning && (hasJustCrashed(allocation) || checks.some((check) => check.status === "failure"))
+  );
+}
+
+export function hasJustCrashed({ crashedAt }: Pick<JobAllocation, "crashedAt">): boolean {
+  return crashedAt !== undefined && secondsBetween(crashedAt, new Date()) < RECENT_MINUTES * 60;
+}
+
+/** The last part of the name of the run that an allocation belongs to. Undefined for the job's own allocations. */
+export function runOf({ jobId }: Pick<JobAllocation, "jobId">, job: JobRef): string | undefined {
+  return jobId === job.jobId ? undefined : jobId.slice(job.jobId.length + 1);
 }
 
 function isPastFailure(allocation: JobAllocation): boolean {

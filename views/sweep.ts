@@ -3,14 +3,15 @@ import type { SweepReport } from "../core/contracts/stored/table.ts";
 import { counted } from "../core/contracts/util/text.ts";
 import { secondsBetween } from "../core/contracts/util/time.ts";
 import { formatDuration } from "./format.ts";
+import { isCurrent } from "./freshness.ts";
 
 /** A report older than this means that several sweeps were missed, since one begins every minute. */
 const OVERDUE_SECONDS = 300;
 
 /** A message if the last sweep is too old to describe the present; otherwise undefined. */
 export function describeOverdueSweep({ at }: SweepReport, now: Date): string | undefined {
-  const age = secondsBetween(at, now);
-  return age > OVERDUE_SECONDS ? `no sweep has finished for ${formatDuration(age)}` : undefined;
+  if (isCurrent({ at }, OVERDUE_SECONDS, now)) return undefined;
+  return `no sweep has finished for ${formatDuration(secondsBetween(at, now))}`;
 }
 
 /** Why Drover can't check the whole cluster: the sweep is overdue, or could not read some sources. */

@@ -1,8 +1,10 @@
 import {
+  type Intent,
   isFallback,
   type NodeItem,
   VOLUNTARY_REASONS,
 } from "../core/contracts/stored/node-item.ts";
+import { isWithdrawal } from "../core/contracts/stored/run-item.ts";
 import type { WorkItem } from "../core/contracts/stored/table.ts";
 import { formatTime, secondsBetween } from "../core/contracts/util/time.ts";
 import { statusOf } from "../core/nodes/status.ts";
@@ -17,9 +19,7 @@ export type StatusRow = Readonly<
 export function statusRow(record: NodeItem, now: Date): StatusRow {
   const { nodeId, group = "-", flow, waiting, intents, deadlineAt } = record;
   const step = waiting?.step ?? "starting";
-  const reasons = [
-    ...new Set(intents.map(({ reason, scaleIn }) => (scaleIn ? "scale-in" : reason))),
-  ].join(", ");
+  const reasons = [...new Set(intents.map((intent) => reasonOf(intent, intent.reason)))].join(", ");
   const left = secondsBetween(now, deadlineAt);
   const due = left >= 0 ? `in ${formatDuration(left)}` : `${formatDuration(-left)} ago`;
   // drain-server has no deadline: it never releases a server just because time has passed.
@@ -34,6 +34,12 @@ export function statusRow(record: NodeItem, now: Date): StatusRow {
     deadline,
     waitsFor: waitsFor(record),
   };
+}
+
+/** A withdrawn request stays in the record until the operation has ended, which a pause delays. */
+function reasonOf({ key, asked, scaleIn }: Intent, otherwise: string): string {
+  if (scaleIn) return "scale-in";
+  return asked && isWithdrawal(key) ? `request to ${asked.action} withdrawn` : otherwise;
 }
 
 /** Whether the operation is forced or voluntary. */
@@ -65,8 +71,8 @@ export function operationProgressOf(record: NodeItem): Work {
   const phases = Object.entries(milestones);
   const reached = phases.findLastIndex(([, isReached]) => isReached) + 1;
   const [phase = "waiting"] = phases[reached - 1] ?? [];
-  const reasons = record.intents.map(({ reason, asked, scaleIn }) =>
-    scaleIn ? "scale-in" : asked ? `asked to ${asked.action}` : reason,
+  const reasons = record.intents.map((intent) =>
+    reasonOf(intent, intent.asked ? `asked to ${intent.asked.action}` : intent.reason),
   );
   return {
     phases: phases.map(([name]) => name),

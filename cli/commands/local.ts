@@ -160,8 +160,10 @@ async function serveLocal(options: LocalOptions): Promise<void> {
   const stack = await startLocalStack({ config, port: options.port, real, joinsInstances });
   if (!real.nomad) registerSampleJobs(stack.cluster);
   // The console asks a real server only if --real names it, whatever else the shell has set.
-  const realServerVariables = Object.entries(process.env).filter(([name]) =>
-    options.real?.some((kind) => name.startsWith(`${kind.toUpperCase()}_`)),
+  const realServerVariables = Object.entries(process.env).filter(
+    ([name]) =>
+      options.real?.some((kind) => name.startsWith(`${kind.toUpperCase()}_`)) ||
+      (real.nomad && name === "PROMETHEUS_ADDR"),
   );
   const variables = { ...Object.fromEntries(realServerVariables), ...stack.environment };
   const consoleServer = await openConsole({ act: true, json: options.json }, variables);

@@ -13,7 +13,7 @@ import { ifUnreadable } from "../../core/engine/stored.ts";
 import { type DryRunPlan, outcomeOf } from "../../views/dry-run-plan.ts";
 import { explain, UserError } from "../../views/errors.ts";
 import { readRunNodes } from "../../views/run-nodes.ts";
-import { openRuns } from "../../views/run-results.ts";
+import { openRuns, type ShownRun } from "../../views/run-results.ts";
 import {
   describeNotPickedUp,
   PICK_UP_SECONDS,
@@ -202,13 +202,14 @@ export async function followRun(
   const connection = await deployment.table();
   const run = await waitForRun(connection, runId, PICK_UP_SECONDS, expected);
   if (expected) checkSameRequest(run, expected);
-  if (run.asked?.dryRun && !json) {
-    const ended = await waitForEnd(connection, runId);
+  const ended = run.asked?.dryRun ? await waitForEnd(connection, runId, json) : undefined;
+  if (ended && !json) {
     const plan = await readPlan(connection, ended);
     if (plan && !journal) return print(formatPlan(plan));
     print(`${plan ? formatPlan(plan) : runStateOf(ended)}\n`);
   }
   await printUntilEnd(deployment, connection, run, json);
+  if (ended?.result?.outcome === "failed") throw new UserError(ended.result.why);
   if (run.runbook !== "Continue Run" || run.asked?.dryRun) return;
   const continued = await readRun(connection, String(run.asked?.run));
   if (continued)
@@ -297,14 +298,21 @@ async function describeModeBlocks(
   );
 }
 
-/** Waits for the end of a dry run, so that its result can be printed before its steps. */
-async function waitForEnd(connection: TableConnection, id: RunId): Promise<RunItem> {
+/** Waits for the end of a dry run, so that its result can be printed before its steps. That of Rotate ends in rotate-tokens. */
+async function waitForEnd(
+  connection: TableConnection,
+  id: RunId,
+  json: boolean,
+): Promise<ShownRun> {
+  const runs = openRuns(connection);
   const watchdog = startWatchdog("run-runbook", `run ${id}`);
+  const rotationWatchdog = startWatchdog("rotate-tokens", `run ${id}`);
   for (;;) {
-    const run = await readRun(connection, id);
-    if (run?.finished) return run;
-    watchdog(run);
-    showStatusLine(run && progressBar(run));
+    const run = await runs.one(id);
+    const isHandedOver = run?.result?.outcome === "requested" && run.rotationAttempt;
+    if (run?.finished && !isHandedOver) return run;
+    (isHandedOver ? rotationWatchdog : watchdog)(run);
+    if (!json) showStatusLine(run && progressBar(run));
     await sleep(POLL_MILLISECONDS);
   }
 }

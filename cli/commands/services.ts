@@ -10,6 +10,7 @@ import { repairOnPage, uniqueName } from "../../views/service-details.ts";
 import {
   askJobs,
   openServices,
+  problemCodes,
   problemTexts,
   restartsOf,
   type Services,
@@ -47,7 +48,7 @@ export function servicesCommand(): Command {
     )
     .option("-n, --namespace <name>", "only this namespace")
     .option("--pool <name>", "only jobs of this node pool")
-    .option("--problems", "only task groups with a problem")
+    .option("--problems", "only task groups with a problem, and all failed batch jobs and runs")
     .addOption(
       new Option("--range <range>", "how far back the job's metrics go")
         .choices(Object.keys(RANGES))
@@ -76,7 +77,7 @@ async function services(name: string | undefined, options: Options): Promise<voi
   const deployment = await findDeployment(options, "read");
   const all = await openServices(deployment, deployment.variables)();
   for (const note of all.notes) printError(note);
-  const batches = await readBatchRows(all, name, deployment.variables);
+  const batches = await readBatchRows(all, name, deployment.variables, options);
   const ofNamespace = select([...all.services, ...(batches ?? [])], "namespace", options.namespace);
   const inScope = select(ofNamespace, "nodePool", options.pool);
   const found = name === undefined ? inScope : findJob(inScope, name, batches !== undefined);
@@ -84,7 +85,8 @@ async function services(name: string | undefined, options: Options): Promise<voi
   const rows = groups.filter(({ problems }) => !options.problems || problems.length > 0);
   const batchRows = found
     .filter((row) => "kind" in row)
-    .filter(({ hasFailed }) => !options.problems || hasFailed);
+    // A launcher's failure is that of its latest run, which has its own row.
+    .filter(({ hasFailed, kind }) => !options.problems || (hasFailed && kind !== "launcher"));
   const job = name === undefined ? undefined : found[0];
   // An old list does not show that the job is well.
   const current = all.isCurrent ? groups : [];
@@ -101,7 +103,7 @@ async function services(name: string | undefined, options: Options): Promise<voi
     return printJobReport(job, report);
   }
   print(wrapMessage(summaryOf(groups)));
-  if (batchRows.length > 0) printBatches(batchRows);
+  if (batchRows.length > 0) printBatches(batchRows, options);
 }
 
 type Row = ServiceRow | BatchRow;
@@ -111,12 +113,15 @@ async function readBatchRows(
   { source, services }: Services,
   name: string | undefined,
   variables: Variables,
+  { namespace, problems }: Options,
 ): Promise<readonly BatchRow[] | undefined> {
   if (source !== "nomad") return undefined;
   const namesOf = (row: ServiceRow) => [uniqueName(row), `${row.namespace}/${row.jobId}`];
   if (name !== undefined && services.some((row) => namesOf(row).includes(name))) return [];
   const answer = await askJobs(variables, (http) =>
-    name === undefined ? readBatches(http) : findBatches(http, name),
+    name === undefined
+      ? readBatches(http, problems ? Number.POSITIVE_INFINITY : undefined)
+      : findBatches(http, name, namespace),
   );
   const notes =
     answer.kind === "said"
@@ -188,7 +193,7 @@ function printRows(
     ...survivalOf(row),
     ...(hasSites ? [siteSurvivalOf(row)] : []),
     row.drain ?? "-",
-    [...new Set(row.problems.map(({ code }) => code))].join(", ") || "-",
+    problemCodes(row) || "-",
   ]);
   print(formatTable(head, cells));
   if (rows.some(({ drain }) => drain === "restart"))
@@ -208,10 +213,15 @@ function printRows(
   }
 }
 
-/** The batch jobs under the list. `--json` has all. */
+/** The batch jobs under the list, unless `--problems` asks for all failures. */
 const MAX_BATCH_ROWS = 20;
 
-function printBatches(rows: readonly BatchRow[]): void {
-  print(`\nBatch jobs\n${formatBatches(rows.slice(0, MAX_BATCH_ROWS))}`);
-  if (rows.length > MAX_BATCH_ROWS) print(`${rows.length - MAX_BATCH_ROWS} more: pass --json`);
+function printBatches(rows: readonly BatchRow[], { problems }: Options): void {
+  const shown = problems ? rows : rows.slice(0, MAX_BATCH_ROWS);
+  const rest = rows.slice(shown.length);
+  const failed = rest.filter(({ hasFailed }) => hasFailed).length;
+  print(`\nBatch jobs\n${formatBatches(shown)}`);
+  if (failed > 0)
+    print(`${rest.length} more, of which ${failed} failed: pass --problems or --json`);
+  else if (rest.length > 0) print(`${rest.length} more: pass --json`);
 }

@@ -15,18 +15,21 @@ import { RunbookDialog } from "./runbook.ts";
 const ADDRESS = /^#\/([^/?]*)\/?([^?]*)\??(.*)/;
 
 function App() {
-  const [, first, second = "", choices = ""] =
+  const [, first, second = "", query = ""] =
     ADDRESS.exec(useBrowser("hashchange", () => location.hash)) ?? [];
   const { list, title } = PAGES.find((each) => each.list === first) ?? PAGES[0];
   // Unlike decodeURIComponent, this does not throw for an address that was cut off.
   const id = new URLSearchParams(`id=${second}`).get("id") ?? "";
+  // The browser does the search, so typing needs no new stream.
+  const choices = new URLSearchParams(query);
+  choices.delete("search");
   const [action, setAction] = useState<Action>();
   const [dryRun, setDryRun] = useState<{ readonly of?: Action; readonly id: string }>({ id: "" });
   const [showsKeys, setShowsKeys] = useState(false);
   // The answer to a dialog that was closed must not count for the next one.
   const dryRunId = dryRun.of === action ? dryRun.id : "";
   const [open] = useState<Open>(() => (opened: Action) => setAction({ ...opened }));
-  const live = useLive(list, id, choices, dryRunId);
+  const live = useLive(list, id, String(choices), dryRunId);
   const { view } = live;
   const isLive = live.connection === "live";
   const needs = view?.status.needs.length ?? 0;

@@ -14,10 +14,9 @@ export async function post(path: string, body: object, secret = key()): Promise<
   };
   const answer = await fetch(`${path}?key=${encodeURIComponent(secret)}`, request).catch(
     (cause) => {
-      throw new Error(
-        'No answer from "drover console". The request may have been sent; sending it again is safe.',
-        { cause },
-      );
+      const doubt =
+        path === "/run" ? " The request may have been sent; sending it again is safe." : "";
+      throw new Error(`No answer from "drover console".${doubt}`, { cause });
     },
   );
   const text = await answer.text();

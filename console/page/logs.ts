@@ -7,9 +7,7 @@ import { useKept } from "./places.ts";
 
 /** A card with logs. One that lets the reader choose an allocation also has a filter. */
 export function logsCard({ logs = [], allocations, ...card }: Section, open: Open) {
-  const body = allocations
-    ? h(Filtered, { logs, allocations })
-    : logs.map((log) => h(Figure, { key: log.title, log, search: "" }));
+  const body = allocations ? h(Filtered, { logs, allocations }) : h(Figures, { logs, search: "" });
   return section(card, open, { body });
 }
 
@@ -27,7 +25,6 @@ function Filtered({ logs, allocations }: FilteredProps) {
   useLayoutEffect(() => {
     if (isOne && document.activeElement?.matches("td a")) select.current?.focus();
   }, [chosen]);
-  const found = logs.filter(({ text }) => text.split("\n").some((line) => matches(line, search)));
   return html`
     <div class="filters">
       <input type="search" aria-label="Filter the logs" placeholder="Filter by a word" value=${search} onInput=${onValue(setSearch)} />
@@ -35,17 +32,37 @@ function Filtered({ logs, allocations }: FilteredProps) {
         ${allocations.map(({ text, href }) => html`<option key=${href} value=${href}>${text}</option>`)}
       </select>
     </div>
-    ${found.map((log) => h(Figure, { key: log.title, log, search }))}
-    ${logs[0] && !found[0] && note("No recent line matches.")}`;
+    ${h(Figures, { key: chosen, logs, search })}`;
+}
+
+/** The logs with a match. One that the reader has opened keeps its text, while newer lines push that out of the server's tail. */
+function Figures({ logs, search }: { readonly logs: readonly Log[]; readonly search: string }) {
+  const [opened, setOpened] = useState<readonly Log[]>([]);
+  const found = [...new Map([...logs, ...opened].map((log) => [log.title, log])).values()].filter(
+    ({ text }) => text.split("\n").some((line) => matches(line, search)),
+  );
+  const figure = (log: Log) => {
+    const isWhole = opened.includes(log);
+    const toggle = () =>
+      setOpened(isWhole ? opened.filter((each) => each !== log) : [...opened, log]);
+    return h(Figure, { key: log.title, log, search, isWhole, toggle });
+  };
+  return found[0] ? found.map(figure) : logs[0] && note("No recent line matches.");
+}
+
+interface FigureProps {
+  readonly log: Log;
+  readonly search: string;
+  readonly isWhole: boolean;
+  readonly toggle: () => void;
 }
 
 /** A longer line is folded until the reader asks for the whole log. */
 const MAX_LINE_LENGTH = 300;
 
 /** The last lines of a log, or the last that have all words of the filter. A button shows the whole log around them. */
-function Figure({ log, search }: { readonly log: Log; readonly search: string }) {
+function Figure({ log, search, isWhole, toggle }: FigureProps) {
   const { title, about, text, shown } = log;
-  const [isWhole, setWhole] = useState(false);
   const box = useRef<HTMLElement>(null);
   useLayoutEffect(() => {
     const pre = box.current;
@@ -62,6 +79,7 @@ function Figure({ log, search }: { readonly log: Log; readonly search: string })
     !isWhole &&
       last.length < found.length &&
       `the last ${last.length}${isFiltered ? "" : ` of ${all.length} lines`} are shown`,
+    isWhole && "paused while open",
   ].filter(Boolean);
   const lines = isWhole
     ? all.map((line) => [
@@ -74,7 +92,7 @@ function Figure({ log, search }: { readonly log: Log; readonly search: string })
     ${about && html`<p>${about}</p>`}
     <figcaption>
       <span>${title}${counts[0] && `: ${counts.join(", ")}`}</span>
-      ${(isWhole || isCut) && button(isWhole ? "Show less" : more, () => setWhole(!isWhole), "toggle")}
+      ${(isWhole || isCut) && button(isWhole ? "Show less" : more, toggle, "toggle")}
     </figcaption>
     ${text && html`<pre ref=${box} class=${isWhole ? "scrolls" : ""} tabindex=${isWhole ? 0 : undefined}>${lines}</pre>`}
   </figure>`;

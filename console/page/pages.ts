@@ -21,7 +21,7 @@ import {
   table,
   useFirst,
 } from "./parts.ts";
-import { useKept } from "./places.ts";
+import { useKept, useSearch } from "./places.ts";
 
 /** A page as the server describes it. */
 export function page({ title, about, node, actions, links, columns, ...rest }: Page, open: Open) {
@@ -51,7 +51,7 @@ function cardOf(described: Section, open: Open) {
 
 /** Cards with long tables, under one search. */
 function Searchable({ sections, open }: Pick<Page, "sections"> & { readonly open: Open }) {
-  const [search, setSearch] = useKept("search", "");
+  const [search, setSearch] = useSearch();
   const label = `Search ${sections.map(({ title }) => title.toLowerCase()).join(" and ")}`;
   return html`
     <div class="filters">
@@ -79,7 +79,6 @@ interface NodeListProps {
 /** All nodes: the search at the left and the filters at the right, as in Nomad's own list of clients. */
 export function NodeList({ nodes, sites }: NodeListProps) {
   const [chosen, setChosen] = useKept("filters", {
-    search: "",
     state: "",
     group: "",
     zone: "",
@@ -87,7 +86,8 @@ export function NodeList({ nodes, sites }: NodeListProps) {
   });
   const choose = (name: keyof typeof chosen) =>
     onValue((value) => setChosen({ ...chosen, [name]: value }));
-  const search = chosen.search.trim().toLowerCase();
+  const [typed, setTyped] = useSearch();
+  const search = typed.trim().toLowerCase();
   const isFound = ({ id, nomadId, group }: NodeView): boolean => {
     const site = sites.find(({ nodeIds }) => nodeIds.includes(id))?.name;
     // The page has only the beginning of a Nomad ID.
@@ -113,7 +113,7 @@ export function NodeList({ nodes, sites }: NodeListProps) {
   return html`
     ${heading("Nodes", `${found.length} of ${nodes.length} nodes that Auto Scaling, Nomad, Consul or Drover know.`)}
     <div class="filters">
-      <input type="search" aria-label="Search nodes" placeholder="Search by instance, Nomad ID, group or site" value=${chosen.search} onInput=${choose("search")} />
+      <input type="search" aria-label="Search nodes" placeholder="Search by instance, Nomad ID, group or site" value=${typed} onInput=${onValue(setTyped)} />
       ${FILTERS.map(filter)}
       <select aria-label="Order" value=${chosen.order} onChange=${choose("order")}>
         ${Object.keys(ORDERS).map((name) => html`<option value=${name}>Sort by ${name}</option>`)}

@@ -21,6 +21,21 @@ export function useKept<Value>(name: string, initial: Value): [Value, (value: Va
   return [value, keep];
 }
 
+/** As `useState`, for the page's search, which is part of its address: `#/services?search=down`. */
+export function useSearch(): [string, (search: string) => void] {
+  const [, redraw] = useState<object>();
+  const [path, query] = location.hash.split("?");
+  const keep = (search: string) => {
+    history.replaceState(
+      history.state,
+      "",
+      search ? `${path}?${new URLSearchParams({ search })}` : path,
+    );
+    redraw({});
+  };
+  return [new URLSearchParams(query).get("search") ?? "", keep];
+}
+
 /** Scrolls a new page to its top, and one that the reader returns to where it was. The browser would do so before it is drawn. */
 export function useScrollPosition(path: string, isDrawn: boolean): void {
   useLayoutEffect(() => {

@@ -2,7 +2,7 @@ import { html } from "htm/preact";
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import type { Action, DryRun, FormField, View } from "../server/view.ts";
 import { post } from "./live.ts";
-import { button, cell, dialog, mark, onValue, table, timeline } from "./parts.ts";
+import { cell, dialog, mark, onValue, table, timeline } from "./parts.ts";
 
 interface Props {
   readonly action: Action;
@@ -18,7 +18,7 @@ interface Props {
 export function RunbookDialog({ action, view, isLive, dryRunId, setDryRunId, onClose }: Props) {
   const { runbooks, readOnly, name, region } = view.setup;
   const [form, setForm] = useState({ runbook: action.runbook, fields: action.fields });
-  const [command, setCommand] = useState("");
+  const [{ command, ofForm }, setCommand] = useState({ command: "", ofForm: form });
   const [copied, setCopied] = useState<string>();
   const [error, setError] = useState("");
   const [isSending, setSending] = useState(false);
@@ -29,7 +29,11 @@ export function RunbookDialog({ action, view, isLive, dryRunId, setDryRunId, onC
 
   useEffect(() => {
     let isLatest = true;
-    post("/command", form).then((text) => isLatest && setCommand(text), fail);
+    const show = (text: string) => isLatest && setCommand({ command: text, ofForm: form });
+    post("/command", form).then(show, (error) => {
+      show("");
+      fail(error);
+    });
     return () => {
       isLatest = false;
     };
@@ -88,7 +92,8 @@ export function RunbookDialog({ action, view, isLive, dryRunId, setDryRunId, onC
     .map(({ field }) => labelOf(field));
   const copying = missing[0]
     ? html`<span class="muted">Fill in: ${missing.join(", ")}</span>`
-    : button(copied === command ? "Copied" : "Copy", copy);
+    : command &&
+      html`<button type="button" class="button" disabled=${ofForm !== form} onClick=${copy}>${copied === command ? "Copied" : "Copy"}</button>`;
   const body = html`<form onSubmit=${dryRun}>
     <div class="body">
       <fieldset disabled=${isSending}>${inputs}</fieldset>

@@ -1,4 +1,5 @@
 import * as z from "zod";
+import { findGroup } from "../../cli/groups.ts";
 import { exampleOf, fieldsOf, newRunId, requestRun } from "../../cli/runbooks.ts";
 import { RotationName } from "../../core/contracts/config/rotation.ts";
 import {
@@ -52,9 +53,9 @@ function readForm(body: unknown) {
 }
 
 /** The command that asks for the same as a form, whatever deployment the shell is set to. It sends nothing. */
-export function commandFor({ config, bus }: Cluster, body: unknown): string {
+export function commandFor({ config, table, bus }: Cluster, body: unknown): string {
   const { runbook, detail } = readForm(body);
-  return `AWS_REGION=${config.region} ${exampleOf(runbook, RUNBOOKS[runbook], { ...detail, bus })}`;
+  return `AWS_REGION=${config.region} ${exampleOf(runbook, RUNBOOKS[runbook], { ...detail, bus, table: table.table })}`;
 }
 
 interface Request {
@@ -84,6 +85,8 @@ export class Actions {
       const ids = fields.nodes.map((word) => instanceIdOf(word, variables, async () => table));
       fields.nodes = await Promise.all(ids);
     }
+    if (typeof fields.group === "string")
+      fields.group = await findGroup(this.#cluster, fields.group);
     // With its id, a request that is sent twice is one run.
     const detail = { ...fields, id: newRunId(runbook) };
     const { wrong } = parseRunbookRequest(runbook, detail);

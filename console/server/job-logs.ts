@@ -2,11 +2,19 @@ import type { ApiHttp } from "../../core/clients/http/api.ts";
 import { readJobVersions } from "../../core/clients/nomad/job-versions.ts";
 import { counted } from "../../core/contracts/util/text.ts";
 import { addSeconds, formatTime } from "../../core/contracts/util/time.ts";
+import { cutLine } from "../../views/format.ts";
 import { FAILURE_LINES, type Failure } from "../../views/job-failures.ts";
 import { hasFailed, type JobRef, readAllocations } from "../../views/service-details.ts";
 import { askJobs } from "../../views/services.ts";
 import { type Answer, answered, ask, describeMissingAnswer } from "../../views/sources/answer.ts";
-import { askLogs, logsOf, readTail, type Tail, titleOf } from "../../views/sources/logs.ts";
+import {
+  askLogs,
+  isDenied,
+  logsOf,
+  readTail,
+  type Tail,
+  titleOf,
+} from "../../views/sources/logs.ts";
 import { describe } from "../../views/sources/source.ts";
 import { openStoredLogs, sourceOf } from "../../views/sources/stored-logs.ts";
 import type { Cluster } from "../../views/sources/watch.ts";
@@ -38,7 +46,8 @@ export async function askLastLines(
   if (live.kind === "not-asked") return stored || live;
   if (live.kind === "failed") {
     const note = describeMissingAnswer("Nomad", live);
-    return logs.length > 0 ? { kind: "said", value: { logs, note } } : live;
+    // The readers' policy allows no logs, which is no fault.
+    return logs.length > 0 || isDenied(live.error) ? { kind: "said", value: { logs, note } } : live;
   }
   const notes = [
     stored?.kind === "failed" && `The stored logs can't be read: ${describe(stored.error)}.`,
@@ -65,7 +74,7 @@ async function readStoredLines(
     .filter(({ allocation }) => !chosen || allocation === chosen)
     .map(
       (line) =>
-        `${formatTime(line.time)}  ${sourceOf(line)}  ${line.message.slice(0, STORED.maxLineLength)}`,
+        `${formatTime(line.time)}  ${sourceOf(line)}  ${cutLine(line.message, STORED.maxLineLength)}`,
     )
     .join("\n");
   const title = `Stored in AWS, from ${chosen ? `the job's last ${STORED.lines} lines` : "all allocations"}`;
@@ -102,11 +111,13 @@ function logOf(tail: Tail): Log {
   return { title, text: tail.unread ?? tail.lines.join("\n"), shown: FROM_NOMAD.shown };
 }
 
-/** A failed allocation: why it has failed, above the end of its log. */
-export function failureLog({ allocation, at, why, log }: Failure): Log {
+/** A failed allocation: why it has failed, above the end of its logs. */
+export function failureLogs({ allocation, at, why, log, stdout }: Failure): Log[] {
   const about = `${formatTime(at)}: ${why}`;
-  if (log && (log.unread || log.lines.length > 0))
-    return { ...logOf(log), about, shown: FAILURE_LINES };
+  if (log && (log.unread || log.lines.length > 0)) {
+    const tails = [{ ...logOf(log), about }, ...(stdout ? [logOf(stdout)] : [])];
+    return tails.map((each) => ({ ...each, shown: FAILURE_LINES }));
+  }
   const title = `${allocation.slice(0, 8)}: ${log ? "its task has written nothing" : "no task has started"}`;
-  return { title, about, text: "", shown: 0 };
+  return [{ title, about, text: "", shown: 0 }];
 }

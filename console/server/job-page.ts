@@ -9,6 +9,7 @@ import { UserError } from "../../views/errors.ts";
 import { gapInActions, readActions } from "../../views/job-actions.ts";
 import { type Batches, readRunsOf } from "../../views/job-batches.ts";
 import { readFailures } from "../../views/job-failures.ts";
+import { readWhyIdle } from "../../views/job-idle.ts";
 import {
   askJobMetrics,
   chartsOf,
@@ -27,6 +28,7 @@ import {
   nomadLink,
   readJobDetails,
   repairOnPage,
+  runOf,
   type ShownAllocation,
   usageOf,
   versionOf,
@@ -34,7 +36,7 @@ import {
 import { askJobs } from "../../views/services.ts";
 import { polled, Source } from "../../views/sources/source.ts";
 import type { Cluster } from "../../views/sources/watch.ts";
-import { askLastLines, failureLog } from "./job-logs.ts";
+import { askLastLines, failureLogs } from "./job-logs.ts";
 import { card, type OpenPage, pathOf, time } from "./pages.ts";
 import { batchCard, hrefOf, taskGroupsCard } from "./services.ts";
 import type { Cell, Choice, Page, Section, Text, Tone } from "./view.ts";
@@ -62,7 +64,7 @@ export function jobPage(cluster: Cluster, id: string, query: string): OpenPage {
   const last = lastOpened.get(cluster);
   const sources = last?.id === id ? last.sources : openSources(cluster, job);
   lastOpened.set(cluster, { id, sources });
-  const { details, versions, failures, runs, actions } = sources;
+  const { details, versions, idle, failures, runs, actions } = sources;
   const choices = new URLSearchParams(query);
   const range = RANGE_NAMES.find((name) => name === choices.get("range")) ?? "hour";
   const chosen = choices.get("allocation") ?? "";
@@ -76,20 +78,23 @@ export function jobPage(cluster: Cluster, id: string, query: string): OpenPage {
   }));
 
   function show(nodes: readonly DescribedNode[]): Page {
-    const { isBatch = false, launchesRuns = false } = versions.value?.[0] ?? {};
+    const { isBatch = false, isStopped = false, launchesRuns = false } = versions.value?.[0] ?? {};
     const href = nomadLink(cluster.variables.NOMAD_ADDR, job);
     const parent = { namespace, jobId: parentOf(jobId) };
     const unlisted = "The list has no such service or system job.";
-    const failed = { title: "Failed allocations", logs: failures.value?.map(failureLog) };
+    const failed = { title: "Failed allocations", logs: failures.value?.flatMap(failureLogs) };
     const sections = [
-      !isBatch && taskGroupsCard(cluster, rowsOf(cluster, job), repairOnPage, unlisted),
+      idle.value?.why && card(idle, { title: "Not running", note: idle.value.why }, idle.value.why),
+      !isBatch &&
+        !isStopped &&
+        taskGroupsCard(cluster, rowsOf(cluster, job), repairOnPage, unlisted),
       failed.logs?.[0] && card(failures, failed),
       launchesRuns && batchCard(runs, "Latest runs", "Nomad has no run of it."),
       // A run's metrics have its own name.
       !launchesRuns && { ...card(metrics, chartsCard(metrics.value)), ranges },
       card(
         details,
-        allocationsCard(details.value, nodes, hrefWith),
+        allocationsCard(job, details.value, nodes, hrefWith),
         "Nomad has no allocation of it.",
       ),
       {
@@ -114,7 +119,7 @@ export function jobPage(cluster: Cluster, id: string, query: string): OpenPage {
       sections: sections.flatMap((section) => section || []),
     };
   }
-  return { sources: [details, versions, failures, runs, metrics, logs, actions], show };
+  return { sources: [details, versions, idle, failures, runs, metrics, logs, actions], show };
 }
 
 function rowsOf({ sources }: Cluster, { namespace, jobId }: JobRef): ServiceRow[] {
@@ -130,6 +135,12 @@ function openSources(cluster: Cluster, job: JobRef) {
   const versions = new Source("Deployments", 10, () =>
     askJobs(variables, (http) => readDeployedVersions(http, job)),
   );
+  const idle = new Source<{ why?: string | undefined }>("Evaluations", 5, async () => {
+    await versions.refresh();
+    const [latest] = versions.value ?? [];
+    if (!latest) return { kind: "said", value: {} };
+    return askJobs(variables, async (http) => ({ why: await readWhyIdle(http, job, latest) }));
+  });
   const failures = polled("Failed allocations", 5, async () => {
     const { services } = cluster.sources;
     await Promise.all([details.refresh(), services.value ? undefined : services.refresh()]);
@@ -159,7 +170,7 @@ function openSources(cluster: Cluster, job: JobRef) {
     (chosen: string) =>
       new Source("Logs", config.platform?.logs ? 15 : 5, () => askLastLines(cluster, job, chosen)),
   );
-  return { details, versions, failures, runs, actions, metricsFor, logsOf };
+  return { details, versions, idle, failures, runs, actions, metricsFor, logsOf };
 }
 
 /** Returns the same value again while the key stays the same. */
@@ -210,22 +221,35 @@ const STATUS_TONES: Readonly<Record<string, Tone>> = {
 };
 
 function allocationsCard(
+  job: JobRef,
   details: JobDetails | undefined,
   nodes: readonly DescribedNode[],
   hrefWith: HrefWith,
 ): Section {
   const { allocations = [], all = [] } = details ?? {};
+  const hasRuns = allocations.some((each) => runOf(each, job));
   const rows = allocations.map((each): Cell[] => [
     { text: each.id.slice(0, 8), href: hrefWith("allocation", each.id) },
     { text: each.status, tone: toneOf(each) },
     { text: each.group },
     nodeLink(each, nodes),
-    versionOf(each),
+    hasRuns
+      ? { text: runOf(each, job) ?? "", href: hrefOf({ ...job, jobId: each.jobId }) }
+      : versionOf(each),
     checksOf(each),
     usageOf(each, "cpu"),
     usageOf(each, "memory"),
   ]);
-  const head = ["ID", "Status", "Group", "Node", "Version", "Checks", "CPU, MHz", "Memory, MB"];
+  const head = [
+    "ID",
+    "Status",
+    "Group",
+    "Node",
+    hasRuns ? "Run" : "Version",
+    "Checks",
+    "CPU, MHz",
+    "Memory, MB",
+  ];
   const failed = all.filter(hasFailed).length;
   const cut = `${rows.length} of ${all.length}${failed > 0 ? `, of which ${failed} failed` : ""}`;
   const note = all.length > rows.length ? `${cut}. The list of the logs has all.` : "";

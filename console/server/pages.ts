@@ -44,6 +44,7 @@ const TONES: Readonly<Record<string, Tone>> = {
   "taken-back": "warn",
   expiring: "warn",
   refused: "bad",
+  failed: "bad",
   expired: "bad",
   dead: "bad",
 };
@@ -117,15 +118,15 @@ export function timelineCard(source: Source<Line[]>): Section {
 
 /** The jobs that Nomad can't place; null if there are none. */
 export function unplacedCard({ sources: { control } }: Cluster, now: Date): Section | null {
-  const { rows: jobs, note } = unplacedJobs(control.value?.capacity, now);
+  const { capacity } = control.value ?? {};
+  const { rows: jobs, note, isCurrent } = unplacedJobs(capacity, now);
   const { head, rows } = tabulate(UNPLACED_COLUMNS, jobs);
   if (rows.length === 0) return null;
   const titles = head.map((title) => title.replace(/^./, (first) => first.toUpperCase()));
-  return card(control, {
-    title: "Jobs that Nomad can't place",
-    note,
-    table: { head: titles, rows, hasAdvice: true },
-  });
+  const table = { head: titles, rows, hasAdvice: true };
+  const section = { title: "Jobs that Nomad can't place", note, table };
+  const at = capacity?.checkedAt;
+  return at && !isCurrent ? stale(section, at.getTime()) : card(control, section);
 }
 
 /** All rotations and watched credentials, or one rotation with its timeline. */

@@ -3,6 +3,7 @@ import { type Batches, type BatchRow, KINDS, readBatches } from "../../views/job
 import { type JobRef, uniqueName } from "../../views/service-details.ts";
 import {
   askJobs,
+  problemCodes,
   problemTexts,
   restartsOf,
   summaryOf,
@@ -121,12 +122,13 @@ function rowsTable(
   };
 }
 
-function jobLink(job: JobRef): Text {
-  return { text: uniqueName(job), href: hrefOf(job), alias: `${job.namespace}/${job.jobId}` };
+function jobLink(job: JobRef & Pick<ServiceRow, "name">): Text {
+  const { namespace, jobId, name = "" } = job;
+  return { text: uniqueName(job), href: hrefOf(job), alias: `${namespace}/${jobId} ${name}` };
 }
 
 function problemsCell(row: ServiceRow, repair: Repair | undefined): Cell {
-  const text = problemTexts(row).join("; ");
+  const text = row.problems[0] ? `${problemCodes(row)}: ${problemTexts(row).join("; ")}` : "";
   return repair ? { text: `${text}. ${repair.advice}`, command: repair.command } : { text };
 }
 
@@ -139,7 +141,6 @@ const RESULT_TONES: Readonly<Record<string, Tone>> = {
   complete: "ok",
   running: "busy",
   pending: "busy",
-  failed: "bad",
 };
 
 /** Batch jobs or runs, each with a link to its page. */
@@ -147,7 +148,7 @@ export function batchCard(source: Source<Batches>, title: string, ifNothing: str
   const { rows = [], notes = [] } = source.value ?? {};
   const cellsOf = (row: BatchRow): Cell[] => [
     jobLink(row),
-    { text: row.result, tone: RESULT_TONES[row.result] ?? (row.hasFailed ? "warn" : "idle") },
+    { text: row.result, tone: row.hasFailed ? "bad" : (RESULT_TONES[row.result] ?? "idle") },
     KINDS[row.kind],
     time(row.submittedAt),
   ];

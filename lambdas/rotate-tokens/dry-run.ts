@@ -1,8 +1,12 @@
 import { isPublished, type Rotation } from "../../core/contracts/config/rotation.ts";
-import { rotationRequestRefusal } from "../../core/contracts/stored/rotation-item.ts";
+import {
+  type AttemptId,
+  rotationRequestRefusal,
+} from "../../core/contracts/stored/rotation-item.ts";
 import { CODES } from "../../core/contracts/stored/table.ts";
 import { formatTime } from "../../core/contracts/util/time.ts";
 import { PortError } from "../../core/engine/ports/index.ts";
+import { permissionSourceFor } from "./mint.ts";
 import {
   type ClusterManagedKey,
   type Kind,
@@ -13,13 +17,20 @@ import {
   type Value,
 } from "./ports.ts";
 import { emptySecretMessage, readCurrentSecret } from "./secret.ts";
-import { Rotating } from "./step.ts";
+import { type Publishing, Rotating } from "./step.ts";
 
 /** Of the function's 30 s, this leaves enough to write the journal. */
 const CHECK_SECONDS = 20;
 
-/** Changes nothing, and logs in the journal what a rotation would do, or why it would fail. */
-export async function dryRun(rotation: Rotation, ports: RotationPorts): Promise<void> {
+/**
+ * Changes nothing, and logs in the journal what a rotation would do, or why it would fail.
+ * @param request the id of the request, which the line with the verdict gets.
+ */
+export async function dryRun(
+  rotation: Rotation,
+  ports: RotationPorts,
+  request?: AttemptId,
+): Promise<void> {
   const { name, kind } = rotation;
   const record = (await ports.rotations.get(name)) ?? newRecord(name, kind);
   const pass = new Rotating(rotation, record, ports, "observe");
@@ -30,12 +41,12 @@ export async function dryRun(rotation: Rotation, ports: RotationPorts): Promise<
   });
   const refusal = rotationRequestRefusal(record, await ports.control.mode(), pass.now);
   if (refusal) pass.saw(`a request would be refused now: ${refusal}`);
-  const lines = pass.journal;
-  if (why) {
-    pass.saw(`the rotation would fail: ${why}`, CODES.dryRunBlocked, { why });
-    // A batch is not atomic, and readers take any of its lines for the end. So the verdict is stored first.
-    await ports.journal.write(pass.journal.slice(-1));
-  }
+  if (why) pass.saw(`the rotation would fail: ${why}`, CODES.dryRunBlocked, { why });
+  const lines = pass.journal.map((line, index, { length }) =>
+    index === length - 1 ? { ...line, attempt: request } : line,
+  );
+  // A batch is not atomic, and readers take any of its lines for the end. So a failure is stored first.
+  if (why) await ports.journal.write(lines.splice(-1));
   await ports.journal.write(lines);
 }
 
@@ -56,6 +67,8 @@ async function describeSteps(pass: Rotating): Promise<string | undefined> {
   if (!value) pass.saw(`secret ${secret} holds nothing yet`);
   else if (!status) pass.saw(`the credential in secret ${secret} is not valid`);
   else pass.saw(`version ${version} of secret ${secret} is ${status.accessor}, which is valid`);
+  const before = await permissionSourceFor(pass as Publishing, kind, value ?? {});
+  await kind.checkMint?.(before, Boolean(status ?? (value && pass.record.current?.accessor)));
   const { refusal, notes } = await preview(kind, status && value);
   for (const note of notes) pass.saw(note);
   if (refusal) return refusal;

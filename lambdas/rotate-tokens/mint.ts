@@ -164,7 +164,7 @@ async function mintAndStore(
  * The value whose permissions the new credential gets: the secret's current value or, if that is invalid, the last version that
  * the record knows.
  */
-async function permissionSourceFor(
+export async function permissionSourceFor(
   { record: { current }, rotation: { secret }, ports: { secrets } }: Publishing,
   kind: Kind,
   currentValue: Value,

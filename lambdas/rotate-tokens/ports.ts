@@ -194,6 +194,12 @@ export interface Kind {
    */
   mint(attempt: AttemptId, before: Value, generated?: Value, wasValid?: boolean): Promise<Minted>;
   /**
+   * For a dry run: makes the checks that `saveGrants` and `mint` make before they write, with the parameters of `mint`.
+   * @default they make none
+   * @throws {PortError} with their refusal.
+   */
+  readonly checkMint?: (before: Value, wasValid: boolean) => Promise<unknown>;
+  /**
    * Saves the grants of a valid credential, so that `mint` can replace it after its loss. @default the grants are configured
    * @throws {PortError} `invalid` if no operator has approved the grants.
    */

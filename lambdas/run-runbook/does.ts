@@ -67,7 +67,7 @@ async function rotate(
   if (refusal) return finish("refused", refusal);
   // rotate-tokens has dry runs of its own.
   const rotationAttempt = await pass.ports.rotations.request({ name, dryRun });
-  if (!dryRun) pass.update({ rotationAttempt });
+  pass.update({ rotationAttempt });
   const what = dryRun ? "a dry run" : "a rotation";
   return finish("done", `requested ${what}: drover history ${name} shows it`);
 }

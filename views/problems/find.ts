@@ -2,15 +2,19 @@ import { readScalingGroup } from "../../core/clients/aws/scaling-group.ts";
 import { arrivalOf } from "../../core/cluster/arrival.ts";
 import { kindOfAlarm } from "../../core/contracts/alarms.ts";
 import { isServersGroup } from "../../core/contracts/config/cluster.ts";
+import { entryOf } from "../../core/contracts/config/group-names.ts";
 import { NEWS, type News } from "../../core/contracts/events/news.ts";
 import { type Lifecycle, lifecycleOf } from "../../core/contracts/lifecycle.ts";
+import { modeOf } from "../../core/contracts/stored/mode.ts";
+import type { RunItem, RunNode } from "../../core/contracts/stored/run-item.ts";
 import { quoted } from "../../core/contracts/util/text.ts";
 import { secondsBetween } from "../../core/contracts/util/time.ts";
 import { statusOf } from "../../core/nodes/status.ts";
+import { modesOf } from "../modes.ts";
 import type { DescribedNode } from "../node-states.ts";
 import { isFirstStartPending } from "../servers.ts";
 import type { Cluster } from "../sources/watch.ts";
-import { describeOverdueSweep } from "../sweep.ts";
+import { describeOverdueSweep, sweepProblems } from "../sweep.ts";
 import { isStuck } from "../work.ts";
 import { causeProblems, currentCauses } from "./causes.ts";
 import {
@@ -95,7 +99,7 @@ const STUCK = {
   why: "It has made no progress for ten minutes.",
 } as const;
 
-function* runProblems({ sources }: Cluster, now: Date): Iterable<Problem> {
+function* runProblems({ sources, records }: Cluster, now: Date): Iterable<Problem> {
   for (const run of sources.runs.value ?? []) {
     const { id, finished, asked } = run;
     const about = { subject: { kind: "runs", id }, command: `drover runs ${quoted(id)}` } as const;
@@ -111,7 +115,7 @@ function* runProblems({ sources }: Cluster, now: Date): Iterable<Problem> {
     const { needsYou, says }: News = NEWS.Run[finished.outcome];
     // The key includes the time, so that a dismissed run is listed again if it fails again.
     const key = `${id}@${finished.at.getTime()}`;
-    if (needsYou)
+    if (needsYou && !wasOverruled(run, records))
       yield {
         ...about,
         code: "run",
@@ -122,6 +126,15 @@ function* runProblems({ sources }: Cluster, now: Date): Iterable<Problem> {
         key,
       };
   }
+}
+
+/** Whether a run is incomplete only because an operator has released its nodes, which needs nobody. */
+function wasOverruled({ finished, nodes = [], id }: RunItem, records: Cluster["records"]): boolean {
+  const failed = nodes.filter(({ hasFailed }) => hasFailed);
+  const isReleased = ({ nodeId, harm }: RunNode): boolean =>
+    !harm &&
+    (records.get(nodeId)?.intents ?? []).some(({ asked }) => asked?.action === "release" && asked.run !== id);
+  return finished?.outcome === "incomplete" && failed.length > 0 && failed.every(isReleased);
 }
 
 /** Disagreements are ignored for this long after an operation has ended, since the sources are read at different times. */
@@ -160,7 +173,7 @@ function nodeProblem(described: DescribedNode, cluster: Cluster, now: Date): Pro
   }
   if (view.contradictions.length === 0 || ["leaving", "initializing"].includes(view.state))
     return undefined;
-  if (isBooting(described, cluster, now)) return undefined;
+  if (isBooting(described, cluster, now) || awaitsHealing(described, cluster, now)) return undefined;
   return {
     ...about,
     tone: "warn",
@@ -168,6 +181,20 @@ function nodeProblem(described: DescribedNode, cluster: Cluster, now: Date): Pro
     why: view.contradictions.join("; "),
     command: "drover nodes --disagreements",
   };
+}
+
+/** Whether a node is merely down, and the next sweep hands it to healing. */
+function awaitsHealing(
+  { group, view, disagreements }: DescribedNode,
+  { config, sources }: Cluster,
+  now: Date,
+): boolean {
+  const control = sources.control.fresh;
+  if (view.state !== "down" || !control?.sweep || sweepProblems(control.sweep, now)[0]) return false;
+  const { item, configured = config.mode } = modesOf(control, config);
+  const isHealed = entryOf(config, group)?.heal && modeOf(item, group, now, configured) === "act";
+  const signs = ["in-service-but-not-ready", "in-service-but-critical"];
+  return Boolean(isHealed) && disagreements.every(({ kind }) => signs.includes(kind));
 }
 
 /** The sweep notes since when an instance lacks its node, so that can't be told without a current and complete sweep. */

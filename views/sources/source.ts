@@ -1,7 +1,8 @@
 import { oneLine } from "../../core/contracts/util/text.ts";
 import { explain } from "../errors.ts";
+import { isCurrent } from "../freshness.ts";
 import type { SourceState } from "../types.ts";
-import { type Answer, answered, ask, askWithin } from "./answer.ts";
+import { type Answer, ask, askWithin } from "./answer.ts";
 
 /** Without a timeout, the AWS SDK would wait forever on a connection that a sleeping laptop has lost. */
 const TIMEOUT_SECONDS = 30;
@@ -17,7 +18,7 @@ export class Source<Value> {
   readonly #everySeconds: number;
   readonly #read: () => Promise<Answer<Value>>;
   #answer: Answer<Value> | undefined;
-  #answeredAt: number | undefined;
+  #answeredAt: Date | undefined;
   #dueAt = 0;
   #reading: Promise<void> | undefined;
 
@@ -40,14 +41,20 @@ export class Source<Value> {
 
   /** The last answer, unless it is stale. */
   get fresh(): Value | undefined {
-    const seconds = (Date.now() - (this.#answeredAt ?? 0)) / 1_000;
-    return this.#answer && seconds <= this.#everySeconds + LATE_SECONDS
-      ? answered(this.#answer)
+    const failure = this.#answer?.kind === "said" ? undefined : this.#answer?.kind;
+    const reading = { at: this.#answeredAt, failure };
+    return isCurrent(reading, this.#everySeconds + LATE_SECONDS, new Date())
+      ? this.value
       : undefined;
   }
 
+  /** Why the last read has failed, if it has. */
+  get error(): Error | undefined {
+    return this.#answer?.kind === "failed" ? this.#answer.error : undefined;
+  }
+
   get state(): SourceState {
-    const [title, answer, asOf] = [this.#title, this.#answer, this.#answeredAt];
+    const [title, answer, asOf] = [this.#title, this.#answer, this.#answeredAt?.getTime()];
     if (answer?.kind === "not-asked") return { title, state: "not-asked", why: answer.because };
     if (answer?.kind === "failed")
       return { title, state: "failed", why: describe(answer.error), asOf };
@@ -56,7 +63,7 @@ export class Source<Value> {
 
   async #ask(): Promise<void> {
     const answer = await askWithin(TIMEOUT_SECONDS, this.#read());
-    if (answer.kind === "said") [this.value, this.#answeredAt] = [answer.value, Date.now()];
+    if (answer.kind === "said") [this.value, this.#answeredAt] = [answer.value, new Date()];
     this.#answer = answer;
     this.#dueAt =
       Date.now() + (answer.kind === "failed" ? LATE_SECONDS : this.#everySeconds) * 1_000;

@@ -10,7 +10,7 @@ export interface LogRef {
   readonly stream: "stdout" | "stderr";
 }
 
-/** The lines in the last bytes of a log, without a partial first line. Needs `read-logs`. */
+/** The lines in the last bytes of a log. If the log is longer, the first line begins with `CUT_OFF`. Needs `read-logs`. */
 export async function tailOf(http: ApiHttp, log: LogRef, bytes: number): Promise<string[]> {
   const text = await readTail(http, log, bytes);
   const lines: string[] = [];
@@ -81,25 +81,23 @@ async function readTail(http: ApiHttp, log: LogRef, bytes: number): Promise<stri
   return (await http.send(callFor(log, bytes, "plain")))?.body ?? "";
 }
 
-/** A tail that has only one line keeps it, even if it is partial. */
+/** Stands before what is left of a line. That line is kept, since it may be a long stack trace that fills most of the tail. */
+const CUT_OFF = "[earlier text is cut off] ";
+
 function isCutOff(tail: string, bytes: number): boolean {
-  return Buffer.byteLength(tail) >= bytes && /\n./s.test(tail);
+  return Buffer.byteLength(tail) >= bytes;
 }
 
 /** A task that never ends its line must not fill the memory. */
 const MAX_LINE_LENGTH = 65_536;
 
-function splitLines(skipsFirst: boolean, onLine: (line: string) => void) {
-  let isSkipping = skipsFirst;
-  let rest = "";
+function splitLines(isCut: boolean, onLine: (line: string) => void) {
+  let rest = isCut ? CUT_OFF : "";
   const write = (text: string): void => {
     const lines = `${rest}${text}`.split("\n");
     rest = lines.pop() ?? "";
     if (rest.length > MAX_LINE_LENGTH) [lines[lines.length], rest] = [rest, ""];
-    for (const line of lines) {
-      if (!isSkipping) onLine(line);
-      isSkipping = false;
-    }
+    for (const line of lines) onLine(line);
   };
   return { write, end: () => rest && write("\n") };
 }

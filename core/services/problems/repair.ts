@@ -1,10 +1,14 @@
-import { hasFailedDeployment, type ServiceStatus } from "../../cluster/picture.ts";
+import {
+  type ClusterNode,
+  hasFailedDeployment,
+  type ServiceStatus,
+} from "../../cluster/picture.ts";
 import type { TaskGroup } from "../../cluster/ports/workloads.ts";
 import { startedUnhealthy } from "../../cluster/replicas.ts";
 import type { GroupName } from "../../contracts/ids.ts";
 import { commandToEnd, type Mode } from "../../contracts/stored/mode.ts";
 import type { Repair } from "../../contracts/stored/services.ts";
-import { quoted } from "../../contracts/util/text.ts";
+import { listed, quoted } from "../../contracts/util/text.ts";
 
 /** For a task group that fits only the node with its kept volume, and can't be placed there. Other nodes would not help. */
 export function keptRepairOf(group: GroupName, mode: Mode = "act"): Repair {
@@ -19,6 +23,35 @@ export function keptRepairOf(group: GroupName, mode: Mode = "act"): Repair {
         advice: `${need} In the mode ${mode}, Drover does not heal that node or admit its replacement. End the mode, for the group too if it has its own:`,
         command: commandToEnd(mode),
       };
+}
+
+/**
+ * For a replica that waits for a sticky volume whose node is down or gone. Nomad keeps the claim on that volume, so neither a
+ * new node nor a new volume helps. Drover never deletes a claim, since the job then starts empty.
+ * @returns undefined if that is not the case.
+ */
+export function stickyRepairOf(
+  service: ServiceStatus,
+  nodes: ReadonlyMap<string, ClusterNode>,
+): Repair | undefined {
+  const { group, allocations, unplaced } = service;
+  const volumes = group.volumes.filter(({ sticky }) => sticky).map(({ source }) => source);
+  if (!unplaced || volumes.length === 0 || hasFailedDeployment(service)) return undefined;
+  const byAge = allocations.toSorted((a, b) => +a.createdAt - +b.createdAt);
+  const stranded = [...new Map(byAge.map((each) => [each.name, each])).values()].filter(
+    ({ nodeId }) => (nodes.get(nodeId)?.status ?? "down") === "down",
+  );
+  if (stranded.length === 0) return undefined;
+  // The claims of the other replicas keep those with their data.
+  const select = `.[] | select(.AllocID | IN(${stranded.map(({ id }) => `"${id}"`).join(", ")})).ID`;
+  return {
+    advice: `It waits for its sticky volume ${listed(volumes)}, whose node is down or gone. If that node will not return, create the volume on another one with nomad volume create. Then delete the claim on the lost volume. The replica starts without its data:`,
+    command: [
+      `${nomad(group, "volume claim list -json")} | jq -r ${quoted(select)}`,
+      ` | xargs -I{} ${nomad(group, "volume claim delete -y")} {}`,
+      ` && ${nomad(group, "job eval", group.jobId)}`,
+    ].join(""),
+  };
 }
 
 /** Adds to the advice that Drover is paused, since nobody then repairs the task group's nodes. */
@@ -118,5 +151,5 @@ function resubmission(group: TaskGroup): Repair {
 function nomad({ namespace }: TaskGroup, command: string, ...args: (string | number)[]): string {
   const words = args.map((each) => quoted(String(each)));
   const flags = `-namespace=${quoted(namespace)}${words[0]?.startsWith("-") ? " --" : ""}`;
-  return `nomad ${command} ${flags} ${words.join(" ")}`;
+  return ["nomad", command, flags, ...words].join(" ");
 }

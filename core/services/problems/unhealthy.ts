@@ -21,8 +21,10 @@ function signOf(allocation: AllocationStatus): string | undefined {
   if (!isLive(allocation)) return cause;
   if (checks?.kind === "failing" && checks.isUnlisted) return "Consul does not list its node";
   if (isUnready(checks)) return "its readiness checks fail";
+  // Nomad's message about an unhealthy start blames the task, even if that runs and only a check fails.
+  const hasRunSteadily = !isPending && allocation.exits.length === 0;
+  if (checks?.kind === "failing" && (hasRunSteadily || !cause)) return "its health checks fail";
   if (cause) return cause;
-  if (checks?.kind === "failing") return "its health checks fail";
   const isFailing = presumedState(allocation) === "failing";
   if (taskPhase === "waiting" || (isPending && isFailing)) return "its main task is not running";
   return isFailing ? "Nomad marked it unhealthy at its start" : undefined;

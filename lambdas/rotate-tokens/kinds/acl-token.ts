@@ -13,7 +13,7 @@ import {
   type Kind,
   type Value,
 } from "../ports.ts";
-import { type Grants, savedGrants } from "./saved-grants.ts";
+import { type Grants, type StoredGrants, savedGrants } from "./saved-grants.ts";
 
 /** The differences between Consul's and Nomad's ACL tokens. */
 interface AclTokenOptions<Token extends AclToken> {
@@ -50,26 +50,37 @@ export function aclTokens<Token extends AclToken>(options: AclTokenOptions<Token
   const labelFor = (attempt: AttemptId | "") => `drover ${deployment} ${rotation.name} ${attempt}`;
 
   /**
-   * Saves the grants of the token that the secret holds. Anybody who may write the secret could have stored a more privileged
+   * Checks the grants of the token that the secret holds. Anybody who may write the secret could have stored a more privileged
    * token there. So new grants are accepted only from the secret's first value, and from tokens that this rotation already
    * knows.
+   * @returns what has to be saved, if anything.
    * @throws {PortError} `invalid` if the token has grants that no operator has approved.
    */
-  async function saveApprovedGrants(token: Token): Promise<Grants> {
+  async function approveGrants(token: Token): Promise<StoredGrants | undefined> {
     const grants = grantsOf(token);
     const { grants: approved = grants, accessors = [] } = (await saved.read()) ?? {};
     const isKnown = accessors.includes(token.AccessorID);
-    if (areSame(grants, approved)) {
-      if (!isKnown) await saved.save({ grants, accessors: latestAccessors(token, accessors) });
-    } else if (isKnown) {
-      // Forget the previous token: it still has the former grants, and must not bring them back.
-      await saved.save({ grants, accessors: [token.AccessorID] });
-    } else {
-      const why = `secret ${secret} holds token ${token.AccessorID}, whose grants are not those of the rotation`;
-      const fix = `To approve them, delete the ACL policy ${saved.policyName}. Otherwise revoke the token`;
-      throw new PortError(system, "invalid", `${why}. ${fix}`);
-    }
-    return grants;
+    if (areSame(grants, approved))
+      return isKnown ? undefined : { grants, accessors: latestAccessors(token, accessors) };
+    // Forget the previous token: it still has the former grants, and must not bring them back.
+    if (isKnown) return { grants, accessors: [token.AccessorID] };
+    const why = `secret ${secret} holds token ${token.AccessorID}, whose grants are not those of the rotation`;
+    const fix = `To approve them, delete the ACL policy ${saved.policyName}. Otherwise revoke the token`;
+    throw new PortError(system, "invalid", `${why}. ${fix}`);
+  }
+
+  async function saveApprovedGrants(token: Token): Promise<Grants> {
+    const changed = await approveGrants(token);
+    if (changed) await saved.save(changed);
+    return grantsOf(token);
+  }
+
+  /** The grants for the replacement of a token that is no longer valid. @throws {PortError} `invalid` if none are saved. */
+  async function readSavedGrants(): Promise<Grants> {
+    const grants = (await saved.read())?.grants;
+    if (grants) return grants;
+    const text = `${title} does not know the token that the secret holds, and its grants were not saved`;
+    throw new PortError(system, "invalid", `${text}: store a valid token in the secret`);
   }
 
   return {
@@ -83,11 +94,7 @@ export function aclTokens<Token extends AclToken>(options: AclTokenOptions<Token
       old: Token | undefined,
       create: (grants: Grants) => Promise<Token>,
     ): Promise<Token> {
-      const grants = old ? await saveApprovedGrants(old) : (await saved.read())?.grants;
-      if (!grants) {
-        const text = `${title} does not know the token that the secret holds, and its grants were not saved`;
-        throw new PortError(system, "invalid", `${text}: store a valid token in the secret`);
-      }
+      const grants = await (old ? saveApprovedGrants(old) : readSavedGrants());
       const made = await create(grants);
       await saved.save({
         grants: grantsOf(made),
@@ -98,6 +105,11 @@ export function aclTokens<Token extends AclToken>(options: AclTokenOptions<Token
 
     kind: {
       isRenewed: false,
+
+      async checkMint(before: Value) {
+        const old = await readOwn(before);
+        await (old ? approveGrants(old) : readSavedGrants());
+      },
 
       // Identifies the token by its value and not by the record's accessor: whoever can write the table could store any
       // accessor.

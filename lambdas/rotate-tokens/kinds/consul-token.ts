@@ -33,18 +33,28 @@ export function consulTokenKind({ session, rotation, deployment }: ConsulTokenOp
       isFiltered(answer) ? "the token's ACLs filter out some of the results" : undefined,
   });
 
+  /** @returns undefined if the token is no longer valid. @throws {PortError} `invalid` if agents may keep using it. */
+  async function readReplaceableToken(value: Value): Promise<TokenReading | undefined> {
+    const token = await readOwnToken(session, value);
+    if (token && !rotation.catalogOnly)
+      await refuseIfTokenWritesServices(session.as(tokenOf(value, "consul")));
+    return token;
+  }
+
   return {
     ...kind,
+
+    async checkMint(before) {
+      await kind.checkMint(before);
+      await readReplaceableToken(before);
+    },
 
     generateValue: async () => ({ token: randomUUID(), accessor: randomUUID() }),
 
     async mint(attempt, before, generated = {}) {
       const token = tokenOf(generated, "consul");
       const { accessor = "" } = generated;
-      const old = await readOwnToken(session, before);
-      if (old && !rotation.catalogOnly)
-        await refuseIfTokenWritesServices(session.as(tokenOf(before, "consul")));
-      const made = await createAfter(old, async (grants) => {
+      const made = await createAfter(await readReplaceableToken(before), async (grants) => {
         const refusal = await createToken(http, {
           AccessorID: accessor,
           SecretID: token,

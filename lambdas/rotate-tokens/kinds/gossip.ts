@@ -23,18 +23,22 @@ export function gossipKind(keyring: Keyring, clock: Clock): Kind {
     return catchPartialFailure(keyring.change("install", key).then(lack));
   }
 
+  /** A first value that no member has may belong to another cluster. */
+  async function checkMint(before: Value, wasValid: boolean): Promise<void> {
+    const old = fingerprintOf(keyOf(before, system));
+    if (wasValid || (await lookUp(old))) return;
+    const text = `no cluster member has gossip key ${old}, which the secret holds: store the key that is in use in the secret`;
+    throw new PortError(system, "invalid", text);
+  }
+
   return {
     isRenewed: false,
+    checkMint,
 
     generateValue: async () => ({ key: randomBytes(KEY_BYTES).toString("base64") }),
 
     async mint(_attempt, before, generated = {}, wasValid = false) {
-      const old = fingerprintOf(keyOf(before, system));
-      // A first value that no member has may belong to another cluster.
-      if (!wasValid && !(await lookUp(old))) {
-        const text = `no cluster member has gossip key ${old}, which the secret holds: store the key that is in use in the secret`;
-        throw new PortError(system, "invalid", text);
-      }
+      await checkMint(before, wasValid);
       const key = keyOf(generated, system);
       return { value: { key }, accessor: fingerprintOf(key), createdAt: clock.now() };
     },

@@ -90,19 +90,24 @@ export function vaultCaKind(options: VaultCaOptions): Kind {
       .map(([id]) => `${KEY_PREFIX}${id}`);
   }
 
+  async function checkMint(before: Value): Promise<void> {
+    const { id: current, defect } = await readDefault();
+    if (defect) throw invalid(defect);
+    const issuer = current && (await readIssuer(http, mount, current));
+    if (issuer && !(await isExpectedIssuer(issuer, before))) {
+      throw invalid(
+        `${mount}: the default issuer ${current} is not the first CA in the secret: put its certificate there, or change the default`,
+      );
+    }
+  }
+
   return {
     isRenewed: false,
+    checkMint,
 
     // Not repeatable: each call makes another CA.
     async mint(attempt, before) {
-      const { id: current, defect } = await readDefault();
-      if (defect) throw invalid(defect);
-      const issuer = current && (await readIssuer(http, mount, current));
-      if (issuer && !(await isExpectedIssuer(issuer, before))) {
-        throw invalid(
-          `${mount}: the default issuer ${current} is not the first CA in the secret: put its certificate there, or change the default`,
-        );
-      }
+      await checkMint(before);
       const others = (await trusted()).map(({ certificate }) => certificate);
       // Key names must be unique, and a call whose response was lost may already have used a name.
       const keyName = `${keyNameFor(attempt)}.${randomBytes(4).toString("hex")}`;

@@ -67,6 +67,13 @@ export function vaultCertificateKind(options: VaultCertificateOptions): Kind {
     canCreateFirstCredential: true,
     isRenewed: false,
 
+    // The rotation finds the role's defect only when it issues or tests a certificate, which a dry run does not.
+    async checkMint() {
+      await trustedIssuers(http, mount, clock.now());
+      const defect = await certificateRoleDefect(http, mount, role);
+      if (defect) throw new PortError("vault", "invalid", defect);
+    },
+
     // Not repeatable: each call makes another certificate.
     async mint(attempt) {
       // Read before issuing, so that a failed read does not orphan a certificate.

@@ -55,6 +55,19 @@ export function vaultSecretIdKind(options: VaultSecretIdOptions): Kind {
     return new PortError("vault", "invalid", `${text}: create it, or correct the rotation`);
   }
 
+  async function readRoleId(): Promise<string> {
+    const call = { method: "GET", path: `${rolePath}/role-id` } as const;
+    const found = await http.read(call, RoleIdReading);
+    if (!found) throw noRole(call);
+    return found.value.data.role_id;
+  }
+
+  function checkRole(before: Value, roleId: string): void {
+    if (!before.roleId || before.roleId === roleId) return;
+    const text = `the secret is for another AppRole role than ${role} under ${mount}`;
+    throw new PortError("vault", "invalid", `${text}: correct the rotation, or the secret`);
+  }
+
   const bySecret = (secretId: string) => lookUpSecretId(http, rolePath, secretId);
   const byAccessor = async (accessor: string) =>
     (await http.read(secretIdCall(rolePath, "lookup", accessor), SecretIdReading))?.value.data;
@@ -63,21 +76,16 @@ export function vaultSecretIdKind(options: VaultSecretIdOptions): Kind {
     canCreateFirstCredential: true,
     isRenewed: false,
 
+    checkMint: async (before) => checkRole(before, await readRoleId()),
+
     async generateValue() {
-      const call = { method: "GET", path: `${rolePath}/role-id` } as const;
-      const found = await http.read(call, RoleIdReading);
-      if (!found) throw noRole(call);
-      const secretId = randomBytes(SECRET_BYTES).toString("hex");
-      return { roleId: found.value.data.role_id, secretId };
+      return { roleId: await readRoleId(), secretId: randomBytes(SECRET_BYTES).toString("hex") };
     },
 
     // Repeatable: a secret id that is registered already was made by an earlier try.
     async mint(attempt, before, generated = {}) {
       const { roleId, secretId } = partsOf(generated);
-      if (before.roleId && before.roleId !== roleId) {
-        const text = `the secret is for another AppRole role than ${role} under ${mount}`;
-        throw new PortError("vault", "invalid", `${text}: correct the rotation, or the secret`);
-      }
+      checkRole(before, roleId);
       const body = {
         secret_id: secretId,
         metadata: JSON.stringify(metadataFor(maker, attempt)),
