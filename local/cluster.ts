@@ -167,7 +167,7 @@ export class ModelCluster {
         id: `_nomad-check-${id}`,
         name,
         status: passes ? "passing" : "critical",
-        output: "",
+        output: passes ? "" : "connect: connection refused",
         serviceId: `_nomad-task-${each.id}-group-${each.job.group}-${each.job.id}-http`,
         definition: {},
       });

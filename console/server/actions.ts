@@ -86,7 +86,7 @@ export class Actions {
       fields.nodes = await Promise.all(ids);
     }
     if (typeof fields.group === "string")
-      fields.group = await findGroup(this.#cluster, fields.group);
+      fields.group = await findGroup(this.#cluster, fields.group, true);
     // With its id, a request that is sent twice is one run.
     const detail = { ...fields, id: newRunId(runbook) };
     const { wrong } = parseRunbookRequest(runbook, detail);

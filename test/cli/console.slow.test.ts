@@ -4,6 +4,7 @@ import { unplacedCard } from "../../console/server/pages.ts";
 import { runPage } from "../../console/server/runs.ts";
 import { serversPage } from "../../console/server/servers.ts";
 import { statusOf } from "../../console/server/status.ts";
+import { createJournal } from "../../core/clients/aws/records.ts";
 import { readConfigFile } from "../../core/contracts/config/file.ts";
 import { parseConfig } from "../../core/contracts/config/index.ts";
 import { RunId } from "../../core/contracts/ids.ts";
@@ -11,6 +12,7 @@ import { FIRST_START_ITEM, SET_UP } from "../../core/contracts/stored/first-star
 import { JOBS_ITEM } from "../../core/contracts/stored/jobs.ts";
 import { SERVER_HEALTH_ITEM } from "../../core/contracts/stored/server-health.ts";
 import { JOURNAL_SORT_KEY_PREFIX, runPartition } from "../../core/contracts/stored/table.ts";
+import { createRuns } from "../../lambdas/run-runbook/clients/runs.ts";
 import { describeNodes, poolsOf } from "../../views/node-states.ts";
 import {
   type Cluster,
@@ -19,6 +21,7 @@ import {
   watchCluster,
 } from "../../views/sources/watch.ts";
 import { ID, record, unplacedJob } from "../helpers/cli.ts";
+import { cardsOf } from "../helpers/job-page.ts";
 import { passOn, reply, startScriptedServer } from "../helpers/scripted-server.ts";
 import { until } from "../helpers/wait.ts";
 import { deployment, stack, useConsoleStack } from "./console-stack.ts";
@@ -55,6 +58,59 @@ describe("what the console shows", () => {
     expect(shown(cluster).tone).not.toBe("ok");
     expect(shown(cluster).nodes[0]?.state).toBe("in service");
     expect(cluster.sources.nomad.state.asOf).toBeLessThanOrEqual(Date.now() - 30_000);
+  });
+
+  it("is all well for a reader, whose token may not see the servers", async () => {
+    const NOMAD_TOKEN = stack.cluster.nomad.createToken({ node: "read", namespaces: { "*": ["read-job"] } });
+    const cluster = watch({ variables: { ...deployment.variables, NOMAD_TOKEN } });
+    expect((await look(cluster)).tone).toBe("ok");
+    expect(cluster.raft.nomad.state.why).toContain("operator");
+  });
+
+  it("leaves a node that is down to healing, unless Drover only observes", async () => {
+    const cluster = watch();
+    await look(cluster);
+    const { nomad, control } = cluster.sources;
+    nomad.value = nomad.value.map((node, index) => (index ? node : { ...node, status: "down" }));
+    expect(shown(cluster)).toMatchObject({ needs: [], sentence: "1 node down. Nothing needs you yet." });
+    control.value = { ...control.value, sweep: { ...control.value.sweep, mode: "observe" } };
+    expect(shown(cluster).needs).toMatchObject([{ why: "in service, but Nomad says down" }]);
+  });
+
+  it("marks the jobs that wait as stale once scale-pools fails", async () => {
+    const cluster = watch();
+    await look(cluster);
+    const { control } = cluster.sources;
+    const badgeAt = (step: string) => {
+      const waiting = { step, why: "Nomad answered 500", since: new Date() };
+      control.value = { ...control.value, capacity: { ...unplacedJob(new Date()), waiting } };
+      return unplacedCard(cluster, new Date()).badge?.text;
+    };
+    expect([badgeAt("watch"), badgeAt("survey")]).toEqual([undefined, "stale"]);
+  });
+
+  it("has a stopped roll's count, and what had blocked a node", async () => {
+    const { documents, table } = deployment.table;
+    const options = { table, retentionDays: 1, writerId: "test" };
+    const [at, group, why] = [new Date(), "nomad-clients", "the wrong image"];
+    const [first, second, blocked] = ["a", "b", "c"].map((end) => `i-0aaaaaaaaaaaaaaa${end}`);
+    const replaced = { group, isOver: true, successor: { state: "not-needed", since: at } };
+    await createRuns(documents, options).put({
+      ...{ version: 0, id: "halted", runbook: "Roll Group", eventId: "e", askedAt: at },
+      ...{ stopped: { why, at }, finished: { outcome: "stopped", why, at: new Date(0) } },
+      nodes: [
+        ...[first, second].map((nodeId) => ({ nodeId, ...replaced })),
+        { nodeId: blocked, group, phase: "blocked", state: "notes has local data" },
+      ],
+    });
+    const line = { at, nodeId: blocked, flow: "drain-client", step: "release", kind: "saw" };
+    await createJournal(documents, options).write([{ ...line, text: "over", outcome: "released" }]);
+    const cards = await cardsOf(watch(), (cluster) => runPage(cluster, "halted"));
+    expect(Object.fromEntries(cards.State.facts).Progress).toBe(`2 of 3 replaced; ${why}`);
+    expect(cards.Nodes.rows[2]).toMatchObject({
+      State: "blocked",
+      Detail: expect.stringContaining("notes has local data"),
+    });
   });
 
   it.each([

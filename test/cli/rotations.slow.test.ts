@@ -72,7 +72,7 @@ describe("rotations in the table", () => {
       const lines = rowsOf(await run("rotations"));
       const rows = lines.filter((each) => each.includes("-token"));
       expect(rows).toEqual([
-        "│ consul-token │ consul-token │ - │ in progress │ grace │ the one before lives │",
+        "│ consul-token │ consul-token │ - │ in progress │ grace period │ the one before lives │",
         "│ nomad-token │ vault-token │ - │ due │ unknown │ - │",
       ]);
     });
@@ -330,7 +330,7 @@ it.each([
   [
     "what is under way",
     { current, plan, attempt, waiting },
-    { next: "in progress", state: "verify-use", waitsFor: "nobody has" },
+    { next: "in progress", state: "awaiting consumers", waitsFor: "nobody has" },
   ],
   ["what has just begun", { attempt }, { state: "starting", waitsFor: "-" }],
   [
@@ -340,7 +340,7 @@ it.each([
       attempt: { ...attempt, takenBack: { at: "2026-01-31T00:00:00.000Z", why: "i-1 can't" } },
       waiting: { ...waiting, step: "revoke-new" },
     },
-    { state: "rolling back: revoke-new", waitsFor: "i-1 can't" },
+    { state: "rolling back: revoking", waitsFor: "i-1 can't" },
   ],
   [
     "what was taken back",

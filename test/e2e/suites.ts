@@ -44,6 +44,7 @@ const CONTRACTS = real(
   "job-plan",
   "succeeded-runs",
   "job-details",
+  "batch-results",
 );
 const SERVERS = real(
   "servers",

@@ -271,7 +271,7 @@ export function rotatedCertificate(
   around = directly,
   first: typeof FIRST | null = FIRST,
   serverClock: ModelClock = clock,
-): RotatedThing {
+) {
   const model = new VaultModel(serverClock);
   const session = vaultSession(model, around);
   const pki = model.mountPki();
@@ -287,6 +287,7 @@ export function rotatedCertificate(
     return found !== undefined && !found.revokedAt && found.expiresAt > clock.now();
   };
   return {
+    pki,
     rotation,
     kind: vaultCertificateKind({ session, rotation, deployment: "test", clock }),
     first: first ? JSON.stringify({ ...first, certificate: canonical(first.certificate) }) : "",

@@ -192,7 +192,7 @@ function awaitsHealing(
   const control = sources.control.fresh;
   if (view.state !== "down" || !control?.sweep || sweepProblems(control.sweep, now)[0]) return false;
   const { item, configured = config.mode } = modesOf(control, config);
-  const isHealed = entryOf(config, group)?.heal && modeOf(item, group, now, configured) === "act";
+  const isHealed = entryOf(config, group) && modeOf(item, group, now, configured) === "act";
   const signs = ["in-service-but-not-ready", "in-service-but-critical"];
   return Boolean(isHealed) && disagreements.every(({ kind }) => signs.includes(kind));
 }

@@ -1,10 +1,11 @@
 import { afterEach, describe, expect, test } from "vitest";
 import { openApi } from "../../../core/clients/http/api.ts";
-import { listBatchJobs, listRuns } from "../../../core/clients/nomad/batch-jobs.ts";
+import { listBatchJobs } from "../../../core/clients/nomad/batch-jobs.ts";
 import { readHostUsage } from "../../../core/clients/nomad/host-usage.ts";
 import { NOMAD } from "../../../core/clients/nomad/index.ts";
 import {
   readJobAllocations,
+  readPlacementFailures,
   readReservations,
   readRunAllocations,
 } from "../../../core/clients/nomad/job-details.ts";
@@ -93,28 +94,27 @@ export function detailsContract(cluster: () => Cluster): void {
       });
       const dispatch = async () =>
         (await operator(cluster(), "POST", "/v1/job/contract-runs/dispatch", {})).DispatchedJobID;
-      const runs = (count) => readAs("everywhere", (http) => listRuns(http, count, job.ref));
+      const list = async (maxRuns) => {
+        const query = { namespace: "*", ids: ["contract-runs"], maxRuns, maxFailed: 0 };
+        const { jobs, hasMore } = await readAs("everywhere", (http) => listBatchJobs(http, query));
+        const { parents, runs = [] } = Object.groupBy(jobs, (it) => (it.parentId ? "runs" : "parents"));
+        return { parents, runs, hasMore };
+      };
       const ended = () =>
         until(async () =>
-          (await runs(9)).jobs.every(
-            ({ status, allocations }) => status === "dead" && allocations[0],
-          ),
-        );
-      const parent = async () =>
-        (await readAs("everywhere", (http) => listBatchJobs(http, 999))).jobs.filter(({ jobId }) =>
-          jobId.startsWith("contract-runs"),
+          (await list(9)).runs.every(({ status, hasAllocations }) => status === "dead" && hasAllocations),
         );
       await job.register();
-      expect(await parent()).toMatchObject([{ runs: [] }]);
+      expect((await list(9)).parents).toMatchObject([{ launchesRuns: true, runCount: 0 }]);
       await dispatch();
       await ended();
       const jobId = await dispatch();
       await ended();
-      expect(await runs(1)).toMatchObject({
-        jobs: [{ jobId, parentId: "contract-runs", allocations: ["complete"], runs: undefined }],
+      expect(await list(1)).toMatchObject({
+        parents: [{ runCount: 2, hasAllocations: false }],
+        runs: [{ jobId, parentId: "contract-runs", failures: [], launchesRuns: false }],
         hasMore: true,
       });
-      expect(await parent()).toMatchObject([{ runs: ["dead", "dead"], allocations: [] }]);
       expect(await readAs("everywhere", (http) => readRunAllocations(http, job.ref))).toHaveLength(
         2,
       );
@@ -125,6 +125,26 @@ export function detailsContract(cluster: () => Cluster): void {
           )
         )[0].launchesRuns;
       expect([await launches("contract-runs"), await launches(jobId)]).toEqual([true, false]);
+    });
+
+    test("a batch job has its unreplaced failure with the version, and a blocked one its reason", async () => {
+      const group = { ReschedulePolicy: { Attempts: 0, Unlimited: false } };
+      const job = jobOf({ id: "contract-failing", type: "batch", runsSeconds: 0.2, fails: true, group });
+      const query = { namespace: "*", ids: [job.ref.jobId], maxRuns: 9, maxFailed: 9 };
+      const listed = async () => (await readAs("everywhere", (http) => listBatchJobs(http, query))).jobs[0];
+      const blocked = () => readAs("everywhere", (http) => readPlacementFailures(http, job.ref));
+      await job.register();
+      await until(async () => (await listed()).status === "dead" && (await listed()).hasAllocations);
+      const { failures, submittedAt } = await listed();
+      expect(failures).toMatchObject([{ version: 0, hasTimedOut: false }]);
+      expect(+failures[0].changedAt).toBeGreaterThanOrEqual(+submittedAt);
+      expect(await get("/v1/job/contract-failing")).toMatchObject({ Status: "dead", ParentID: "" });
+      expect(await blocked()).toEqual([]);
+
+      await job.register({ memoryMb: 9_000_000 });
+      await until(async () => (await blocked()).length > 0);
+      expect(await blocked()).toEqual([["g", "memory exhausted"]]);
+      expect(await listed()).toMatchObject({ version: 1, status: "pending" });
     });
 
     test("a followed log stays open after its task has ended, and has heartbeats", async () => {

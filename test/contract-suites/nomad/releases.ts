@@ -1,10 +1,10 @@
 import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
 import { openApi } from "../../../core/clients/http/api.ts";
-import { findBatchJobs } from "../../../core/clients/nomad/batch-jobs.ts";
 import { NOMAD } from "../../../core/clients/nomad/index.ts";
 import { readJobAllocations } from "../../../core/clients/nomad/job-details.ts";
 import { PROBE_NAMESPACE } from "../../../core/contracts/probe.ts";
 import { compareVersions } from "../../../core/contracts/versions.ts";
+import { findBatches } from "../../../views/job-batches.ts";
 import { allocationsOf, type Cluster, type OwnAgents, operator } from "./clusters.ts";
 import { clientOf, jobBody, jobsIn } from "./jobs.ts";
 
@@ -59,13 +59,10 @@ export function releasesContract(
       await late.register({ group: { MaxRunDuration: 4e9 } });
       const quick = jobOf({ id: "contract-quick", type: "batch", runsSeconds: 0.2 });
       await quick.register({ group: { MaxRunDuration: 60e9 } });
-      const listed = async (id: string) => (await findBatchJobs(http, [id])).jobs[0].allocations;
+      const listed = async (id: string) => (await findBatches(http, id)).rows[0].result;
       for (const id of ["contract-late", "contract-quick"])
-        await until(async () => (await statusesOf(id)).includes("complete"));
-      expect([await listed("contract-late"), await listed("contract-quick")]).toEqual([
-        [end],
-        ["complete"],
-      ]);
+        await until(async () => (await get(`/v1/job/${id}`)).Status === "dead");
+      expect([await listed("contract-late"), await listed("contract-quick")]).toEqual([end, "complete"]);
       expect(await readJobAllocations(http, late.ref)).toMatchObject([{ status: end }]);
     });
 

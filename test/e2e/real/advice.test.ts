@@ -71,3 +71,40 @@ it.concurrent.for([
     await expect.poll(statuses).toContain("running");
   },
 );
+
+it("the advice brings back a replica whose sticky volume is lost, and leaves the other's claim", async ({
+  expect,
+}) => {
+  const id = "sticky";
+  const Capability = { AccessMode: "single-node-single-writer", AttachmentMode: "file-system" };
+  const createVolume = (NodeID: string) =>
+    operator(cluster, "PUT", "/v1/volume/host/create?namespace=shop", {
+      Volume: { Name: "db", Namespace: "shop", PluginID: "mkdir", NodeID, RequestedCapabilities: [Capability] },
+    });
+  const get = (path: string) => operator(cluster, "GET", `${path}?namespace=shop`);
+  const claims = () => get("/v1/volumes/claims");
+  const running = async () =>
+    (await get(`/v1/job/${id}/allocations`)).filter((each) => each.ClientStatus === "running");
+  const [kept] = cluster.nodes;
+  const lost = await cluster.addNodeTo("default");
+  for (const node of [kept, lost]) await createVolume(node.id);
+  const Volumes = { db: { Name: "db", Type: "host", Source: "db", Sticky: true, ...Capability } };
+  const { Job } = jobBody({ id, count: 2, group: { Volumes }, update: { MaxParallel: 2 } });
+  await operator(cluster, "POST", "/v1/jobs", { Job: { ...Job, Namespace: "shop" } });
+  await expect.poll(() => get(`/v1/job/${id}/deployment`)).toMatchObject({ Status: "successful" });
+  const survivor = (await running()).find(({ NodeID }) => NodeID === kept.id);
+  const claim = (await claims()).find(({ AllocID }) => AllocID === survivor.ID);
+
+  await cluster.killClient(cluster.nodes.length);
+  await expect.poll(running).toHaveLength(1);
+  await createVolume(cluster.nodes[1].id);
+  const { repair } = await eventually(async () => {
+    const row = await rowIn(cluster, id);
+    expect(row.repair.advice).toContain("sticky volume db");
+    return row;
+  });
+  expect(await running()).toHaveLength(1);
+  await promisify(exec)(repair.command, { env });
+  await expect.poll(running).toHaveLength(2);
+  expect((await claims()).map(({ ID }) => ID)).toContain(claim.ID);
+});

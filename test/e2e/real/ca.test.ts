@@ -95,6 +95,8 @@ describe.each(["openbao", "vault"])("on %s", (name) => {
     const { kind, first } = await setUp({});
     const lost = await kind.mint("lost", first);
     await expect(kind.mint("early", lost.value)).rejects.toThrow("is not the first CA");
+    await expect(kind.checkMint(lost.value)).rejects.toThrow("is not the first CA");
+    await kind.checkMint(first);
     await kind.revoke(lost.accessor);
     const replacement = await kind.mint("replacement", lost.value);
     expect(await kind.test(replacement.value)).toEqual({ works: true });
@@ -118,5 +120,6 @@ describe.each(["openbao", "vault"])("on %s", (name) => {
       default_follows_latest_issuer: true,
     });
     await expect(kind.mint("a", first)).rejects.toThrow("default_follows_latest_issuer");
+    await expect(kind.checkMint(first)).rejects.toThrow("default_follows_latest_issuer");
   });
 });

@@ -101,6 +101,43 @@ it("folds a long line, and keeps what a terminal would show", async () => {
   await sees(log, /x{9000}/);
 });
 
+it("keeps an opened log while newer lines push it out of the tail", async () => {
+  const replicas = stack.cluster.nomad.serving("web");
+  const write = (lines: string[]) => replicas.map((each) => Object.assign(each, { stdout: lines }));
+  const logs = card("Last log lines");
+  write(["Traceback: no database", "  File app.py", "retrying"]);
+  await search().fill("traceback");
+  await expect.poll(() => logs.locator("figure").count()).toBe(2);
+  await logs.getByRole("button", { name: "Show in context" }).first().click();
+  write(["request served"]);
+  await expect.poll(() => logs.locator("figure").count()).toBe(1);
+  await sees(logs, /paused while open.*Traceback: no database\s+File app.py/s);
+  await inspect("job-log-paused", page);
+  await logs.getByRole("button", { name: "Show less" }).click();
+  await sees(logs, "No recent line matches");
+});
+
+it("finds a service by its state, also after a reload", async () => {
+  await go("services");
+  await search().fill("degraded");
+  await sees(card("Task groups").locator("td a"), /^shop\/orders$/);
+  await page.reload();
+  await sees(card("Task groups"), "degraded: 4 of 5");
+  await sees(card("Task groups").locator("td a"), /^shop\/orders$/);
+  expect([page.url().split("#")[1], await search().inputValue()]).toEqual([
+    "/services?search=degraded",
+    "degraded",
+  ]);
+  await inspect("services-search", page);
+});
+
+it("says why a job does not run", async () => {
+  stack.cluster.nomad.registerJob({ id: "huge", type: "batch", memoryMb: 9e6, nodePool: "all" });
+  await go("services/huge");
+  await sees(card("Not running"), "memory exhausted");
+  await inspect("job-unplaced", page);
+});
+
 it("finds a batch job and its run with the page's own search", async () => {
   await page.keyboard.type("gj");
   await sees(card("Task groups"), "nomad job eval -force-reschedule");
@@ -167,6 +204,20 @@ it("offers a form's command only once it is complete, and closes the form on Bac
   expect(await form.count()).toBe(0);
 });
 
+it("offers no outdated command while the console's server is away", async () => {
+  await page.getByRole("button", { name: "Cordon", exact: true }).click();
+  const [form, copy] = [page.getByRole("dialog"), page.getByRole("button", { name: "Copy" })];
+  await page.getByLabel("why", { exact: true }).fill("first");
+  await sees(form.locator(".command"), "--reason first");
+  await page.route("**/command?*", (route) => route.abort());
+  await page.getByLabel("why", { exact: true }).fill("second");
+  await sees(form.getByRole("alert"), /^No answer from "drover console"\.$/);
+  expect([await copy.count(), await form.locator(".command").innerText()]).toEqual([0, ""]);
+  await inspect("form-offline", page);
+  await page.unrouteAll();
+  await page.keyboard.press("Escape");
+});
+
 it("shows an operator's reason as it was written, in a column that is wide enough", async () => {
   const now = new Date().toISOString();
   const reason = `disk check in window ${now.slice(0, 10)} 15:00, since ${now}, see OPS-412`;
@@ -180,6 +231,11 @@ it("shows an operator's reason as it was written, in a column that is wide enoug
   expect((await cell.boundingBox())?.width).toBeGreaterThan(200);
   const overflow = await card("Latest runs").evaluate((it) => it.scrollWidth - it.clientWidth);
   expect(overflow).toBe(0);
+  const dryRun = ["run", "redrive-dead-letters", "run-runbook", "--dry-run", "--reason", reason];
+  expect(await runCli(dryRun, stack.environment)).toMatchObject({ code: 0 });
+  const dryRuns = card("Latest dry runs");
+  await sees(dryRuns, "Redrive Dead Letters");
+  expect(await dryRuns.evaluate((it) => it.scrollWidth - it.clientWidth)).toBe(0);
   await page.setViewportSize(SCREENS.wide);
   await card("Latest runs").getByRole("link").click();
   await sees(card("Request"), reason);

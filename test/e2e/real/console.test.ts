@@ -187,6 +187,15 @@ async function inspectCharts() {
   await sees(charts, /Version 2 was.*Version 1 was.*Version 0 was/s);
   expect(await page.locator(":focus").getAttribute("aria-current")).toBe("true");
   await inspect("charts-week");
+  await page.setViewportSize({ width: 1_280, height: 800 });
+  const heights = () =>
+    charts.locator("figcaption").evaluateAll((all) => all.map((each) => each.clientHeight));
+  await page.mouse.move(0, 0);
+  await sees(charts.locator("figcaption").last(), "highest");
+  const before = await heights();
+  await charts.getByRole("img", { name: "Chart of CPU" }).hover();
+  await sees(charts.locator("figcaption").last(), /\d{4}-.* UTC/);
+  expect(await heights()).toEqual(before);
   await page.keyboard.type("gj");
 }
 

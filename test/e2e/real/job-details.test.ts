@@ -5,6 +5,7 @@ import { connectTable } from "../../../cli/deployment.ts";
 import { jobPage } from "../../../console/server/job-page.ts";
 import { servicesPage } from "../../../console/server/services.ts";
 import { readConfigFile } from "../../../core/contracts/config/file.ts";
+import { serveFace } from "../../../local/server-model.ts";
 import { watchCluster } from "../../../views/sources/watch.ts";
 import { operator, startOwnCluster } from "../../contract-suites/nomad/clusters.ts";
 import { jobBody } from "../../contract-suites/nomad/jobs.ts";
@@ -112,12 +113,58 @@ it("finds a periodic job, and shows its failed run with the log", async () => {
     const run = { Job: matching(/^default\/nightly\/periodic-/), Result: "failed" };
     expect((await look(servicesPage))["Batch jobs"].rows).toMatchObject([
       run,
-      { Job: "nightly", Result: "1 run" },
+      { Job: "nightly", Result: "1 run, latest failed" },
     ]);
     const cards = await pageOf("nightly");
     expect(cards["Latest runs"].rows).toMatchObject([run]);
     expect(cards["Failed allocations"].logs).toMatchObject([{ text: "ERROR: no invoices" }]);
   });
+});
+
+it("shows a stack trace that is longer than the tail, on stdout, beside a notice on stderr", async () => {
+  const trace = `printf '{"error":"%036000d ConnectException"}\\n' 0`;
+  const script = `echo Picked up JAVA_TOOL_OPTIONS >&2; ${trace}; echo shutting down; exit 1`;
+  await submit(script, { id: "traced", type: "batch", group: NO_RETRY });
+  await eventually(async () => {
+    const cards = await pageOf("traced");
+    const cut = matching(/^\[earlier text is cut off\] 0+ ConnectException"}\nshutting down$/);
+    for (const title of ["Failed allocations", "Last log lines"])
+      expect(cards[title].logs).toMatchObject([{ text: matching(/^Picked up/) }, { text: cut }]);
+  });
+  expect((await runCli(["services", "traced"], environment)).stdout).toMatch(
+    /Picked up.*cut off\] 0+ … \(\d+ more characters.*shutting down/s,
+  );
+});
+
+it("says when and why a check fails, also after Nomad has blamed the task", async () => {
+  const server = await serveFace((_request, response) => void response.writeHead(503).end("no database"), 0);
+  onTestFinished(server.close);
+  const check = { Name: "alive", Type: "http", Path: "/", Interval: 1e9, Timeout: 1e9 };
+  const group = {
+    Networks: [{ ReservedPorts: [{ Label: "web", Value: Number(new URL(server.address).port) }] }],
+    Services: [{ Name: "checked", Provider: "nomad", PortLabel: "web", Checks: [check] }],
+  };
+  const update = { HealthCheck: "checks", HealthyDeadline: 8e9 };
+  await submit(IDLE, { id: "checked", group, update });
+  const allocation = async () => (await operator(nomad, "GET", "/v1/job/checked/allocations"))[0];
+  await expect.poll(allocation).toMatchObject({ DeploymentStatus: { Healthy: false } });
+  const judgedAt = (await allocation()).ModifyTime / 1e6;
+  await eventually(async () => {
+    const { stdout } = await runCli(["services", "checked", "--json"], environment);
+    const { failures, services } = JSON.parse(stdout);
+    expect(failures).toMatchObject([{ why: "Check alive fails: HTTP 503 no database" }]);
+    expect(Date.parse(failures[0].at)).toBeGreaterThan(judgedAt + 2_000);
+    expect(services[0].problems[0].text).toContain("its health checks fail");
+  });
+});
+
+it("says that a client has deleted an allocation's logs", async () => {
+  await submit("echo ERROR; exit 1", { id: "collected", type: "batch", group: NO_RETRY });
+  const logs = async () => (await pageOf("collected"))["Failed allocations"]?.logs;
+  await expect.poll(logs).toMatchObject([{ text: "ERROR" }]);
+  const [{ ID }] = await operator(nomad, "GET", "/v1/job/collected/allocations");
+  await eventually(() => operator(nomad, "GET", `/v1/client/allocation/${ID}/gc`));
+  await expect.poll(logs).toMatchObject([{ text: matching(/^Nomad has deleted its logs/) }]);
 });
 
 it("follows 40 logs through a deployment, and through a pause behind a load balancer", async () => {

@@ -30,6 +30,31 @@ function periodicRun(counts: Record<string, number>) {
   );
 }
 
+/** Runs of a parameterized job that end at these minutes, each with its result. */
+function dispatchedRuns(ends: Record<number, "complete" | "failed">) {
+  const series = Object.entries(ends).flatMap(([minute, end]) => {
+    const labels = `namespace="shop",exported_job="export/dispatch-${minute}",parent_id="export",dispatch_id="${minute}"`;
+    return ["starting", "running", "complete", "failed"].map((state) => [
+      `nomad_nomad_job_summary_${state}{${labels}}`,
+      `_x${minute} ${Number(state === end)}x200`,
+    ]);
+  });
+  return Object.fromEntries(series);
+}
+
+test.each([
+  ["only failures", 1, { 5: "failed", 10: "failed", 15: "failed" }],
+  ["failures for an hour after a success", 1, { 5: "complete", 70: "failed", 80: "failed" }],
+  ["a success among the failures", 0, { 70: "failed", 75: "complete", 80: "failed" }],
+  ["an old failure before an old success", 0, { 5: "failed", 10: "complete" }],
+])("a parameterized job with %s has %i alerts", (_, count, ends) =>
+  expectOfRules(dispatchedRuns(ends), {
+    expr: 'count(ALERTS{alertstate="firing",alertname="PeriodicJobFailed",severity="routine"}) or vector(0)',
+    eval_time: "100m",
+    exp_samples: [{ labels: "{}", value: count }],
+  }),
+);
+
 test.each([
   ["a failed nightly job", ["PeriodicJobFailed"], periodicRun({ failed: 2 })],
   ["a run that succeeds at its second attempt", [], periodicRun({ failed: 1, complete: 1 })],
