@@ -61,7 +61,10 @@ describe("what the console shows", () => {
   });
 
   it("is all well for a reader, whose token may not see the servers", async () => {
-    const NOMAD_TOKEN = stack.cluster.nomad.createToken({ node: "read", namespaces: { "*": ["read-job"] } });
+    const NOMAD_TOKEN = stack.cluster.nomad.createToken({
+      node: "read",
+      namespaces: { "*": ["read-job"] },
+    });
     const cluster = watch({ variables: { ...deployment.variables, NOMAD_TOKEN } });
     expect((await look(cluster)).tone).toBe("ok");
     expect(cluster.raft.nomad.state.why).toContain("operator");
@@ -72,7 +75,10 @@ describe("what the console shows", () => {
     await look(cluster);
     const { nomad, control } = cluster.sources;
     nomad.value = nomad.value.map((node, index) => (index ? node : { ...node, status: "down" }));
-    expect(shown(cluster)).toMatchObject({ needs: [], sentence: "1 node down. Nothing needs you yet." });
+    expect(shown(cluster)).toMatchObject({
+      needs: [],
+      sentence: "1 node down. Nothing needs you yet.",
+    });
     control.value = { ...control.value, sweep: { ...control.value.sweep, mode: "observe" } };
     expect(shown(cluster).needs).toMatchObject([{ why: "in service, but Nomad says down" }]);
   });
@@ -91,11 +97,11 @@ describe("what the console shows", () => {
 
   it("has a stopped roll's count, and what had blocked a node", async () => {
     const { documents, table } = deployment.table;
-    const options = { table, retentionDays: 1, writerId: "test" };
+    const options = { documents, table, retentionDays: 1, writerId: "test" };
     const [at, group, why] = [new Date(), "nomad-clients", "the wrong image"];
     const [first, second, blocked] = ["a", "b", "c"].map((end) => `i-0aaaaaaaaaaaaaaa${end}`);
     const replaced = { group, isOver: true, successor: { state: "not-needed", since: at } };
-    await createRuns(documents, options).put({
+    await createRuns(options).put({
       ...{ version: 0, id: "halted", runbook: "Roll Group", eventId: "e", askedAt: at },
       ...{ stopped: { why, at }, finished: { outcome: "stopped", why, at: new Date(0) } },
       nodes: [
@@ -104,7 +110,9 @@ describe("what the console shows", () => {
       ],
     });
     const line = { at, nodeId: blocked, flow: "drain-client", step: "release", kind: "saw" };
-    await createJournal(documents, options).write([{ ...line, text: "over", outcome: "released" }]);
+    await createJournal(options).write([
+      { ...line, text: "over", tookMilliseconds: 0, outcome: "released" },
+    ]);
     const cards = await cardsOf(watch(), (cluster) => runPage(cluster, "halted"));
     expect(Object.fromEntries(cards.State.facts).Progress).toBe(`2 of 3 replaced; ${why}`);
     expect(cards.Nodes.rows[2]).toMatchObject({

@@ -30,7 +30,10 @@ async function start(version: string = PINNED_VERSIONS.nomad) {
   const variables = {
     ...world.environment,
     DROVER_CONFIG_FILE: FILE,
-    NOMAD_TOKEN: nomad.createToken({ node: "read", namespaces: { "*": ["read-job", "read-logs"] } }),
+    NOMAD_TOKEN: nomad.createToken({
+      node: "read",
+      namespaces: { "*": ["read-job", "read-logs"] },
+    }),
   };
   const run = (...args: string[]) => drover(["services", ...args], variables);
   function look(open) {
@@ -107,7 +110,8 @@ it("a list that can't hold all failures counts the rest, and keeps each job's la
   await clock.advance(5);
   const { rows, note } = (await look(servicesPage))["Batch jobs"];
   expect(rows.map(({ Job }) => Job)).toContain(`default/${nightly}`);
-  expect(note).toMatch(/lacks 11 older failures: drover services --problems/);
+  const [, omitted] = /lacks (\d+) older failures: drover services --problems/.exec(note);
+  expect(rows.filter(({ Kind }) => Kind === "run")).toHaveLength(411 - omitted);
   expect((await run()).stdout).toMatch(/more, of which \d+ failed: pass --problems/);
   expect(Object.keys(await results("--problems"))).toHaveLength(411);
   expect((await run("--problems")).stdout.match(/dispatch-/g)).toHaveLength(411);

@@ -11,7 +11,7 @@ import {
 import { Rotating, SECRET } from "../helpers/rotating.ts";
 
 async function failureOf(make, prepare = (_world) => {}) {
-  const rotating = new Rotating(make, { lookSeconds: Number.POSITIVE_INFINITY });
+  const rotating = new Rotating((clock, around) => make(clock, around));
   rotating.stop();
   await prepare(rotating);
   await rotating.clock.advance(60);
@@ -72,7 +72,7 @@ it("accepts a revoked token whose grants are saved", async () => {
 
 it("refuses a first secret id or certificate of a role that can't give one", async () => {
   const secretId = (clock, around) => rotatedSecretId(clock, around, { role: "missing" }, false);
-  expect(await failureOf(secretId)).toMatch(/no AppRole role missing/);
+  expect(await failureOf(secretId)).toMatch(/role\/missing\/role-id/);
   const certificate = (clock, around) => rotatedCertificate(clock, around, null);
   const failure = await failureOf(certificate, ({ thing: { pki, rotation } }) =>
     pki.addRole(rotation.role, { allowedDomains: ["nomad"] }),

@@ -133,7 +133,9 @@ function wasOverruled({ finished, nodes = [], id }: RunItem, records: Cluster["r
   const failed = nodes.filter(({ hasFailed }) => hasFailed);
   const isReleased = ({ nodeId, harm }: RunNode): boolean =>
     !harm &&
-    (records.get(nodeId)?.intents ?? []).some(({ asked }) => asked?.action === "release" && asked.run !== id);
+    (records.get(nodeId)?.intents ?? []).some(
+      ({ asked }) => asked?.action === "release" && asked.run !== id,
+    );
   return finished?.outcome === "incomplete" && failed.length > 0 && failed.every(isReleased);
 }
 
@@ -173,7 +175,8 @@ function nodeProblem(described: DescribedNode, cluster: Cluster, now: Date): Pro
   }
   if (view.contradictions.length === 0 || ["leaving", "initializing"].includes(view.state))
     return undefined;
-  if (isBooting(described, cluster, now) || awaitsHealing(described, cluster, now)) return undefined;
+  if (isBooting(described, cluster, now) || awaitsHealing(described, cluster, now))
+    return undefined;
   return {
     ...about,
     tone: "warn",
@@ -190,7 +193,8 @@ function awaitsHealing(
   now: Date,
 ): boolean {
   const control = sources.control.fresh;
-  if (view.state !== "down" || !control?.sweep || sweepProblems(control.sweep, now)[0]) return false;
+  if (view.state !== "down" || !control?.sweep || sweepProblems(control.sweep, now)[0])
+    return false;
   const { item, configured = config.mode } = modesOf(control, config);
   const isHealed = entryOf(config, group) && modeOf(item, group, now, configured) === "act";
   const signs = ["in-service-but-not-ready", "in-service-but-critical"];

@@ -97,12 +97,16 @@ export function detailsContract(cluster: () => Cluster): void {
       const list = async (maxRuns) => {
         const query = { namespace: "*", ids: ["contract-runs"], maxRuns, maxFailed: 0 };
         const { jobs, hasMore } = await readAs("everywhere", (http) => listBatchJobs(http, query));
-        const { parents, runs = [] } = Object.groupBy(jobs, (it) => (it.parentId ? "runs" : "parents"));
+        const { parents, runs = [] } = Object.groupBy(jobs, (it) =>
+          it.parentId ? "runs" : "parents",
+        );
         return { parents, runs, hasMore };
       };
       const ended = () =>
         until(async () =>
-          (await list(9)).runs.every(({ status, hasAllocations }) => status === "dead" && hasAllocations),
+          (await list(9)).runs.every(
+            ({ status, hasAllocations }) => status === "dead" && hasAllocations,
+          ),
         );
       await job.register();
       expect((await list(9)).parents).toMatchObject([{ launchesRuns: true, runCount: 0 }]);
@@ -129,12 +133,21 @@ export function detailsContract(cluster: () => Cluster): void {
 
     test("a batch job has its unreplaced failure with the version, and a blocked one its reason", async () => {
       const group = { ReschedulePolicy: { Attempts: 0, Unlimited: false } };
-      const job = jobOf({ id: "contract-failing", type: "batch", runsSeconds: 0.2, fails: true, group });
+      const job = jobOf({
+        id: "contract-failing",
+        type: "batch",
+        runsSeconds: 0.2,
+        fails: true,
+        group,
+      });
       const query = { namespace: "*", ids: [job.ref.jobId], maxRuns: 9, maxFailed: 9 };
-      const listed = async () => (await readAs("everywhere", (http) => listBatchJobs(http, query))).jobs[0];
+      const listed = async () =>
+        (await readAs("everywhere", (http) => listBatchJobs(http, query))).jobs[0];
       const blocked = () => readAs("everywhere", (http) => readPlacementFailures(http, job.ref));
       await job.register();
-      await until(async () => (await listed()).status === "dead" && (await listed()).hasAllocations);
+      await until(
+        async () => (await listed()).status === "dead" && (await listed()).hasAllocations,
+      );
       const { failures, submittedAt } = await listed();
       expect(failures).toMatchObject([{ version: 0, hasTimedOut: false }]);
       expect(+failures[0].changedAt).toBeGreaterThanOrEqual(+submittedAt);

@@ -62,7 +62,10 @@ export function releasesContract(
       const listed = async (id: string) => (await findBatches(http, id)).rows[0].result;
       for (const id of ["contract-late", "contract-quick"])
         await until(async () => (await get(`/v1/job/${id}`)).Status === "dead");
-      expect([await listed("contract-late"), await listed("contract-quick")]).toEqual([end, "complete"]);
+      expect([await listed("contract-late"), await listed("contract-quick")]).toEqual([
+        end,
+        "complete",
+      ]);
       expect(await readJobAllocations(http, late.ref)).toMatchObject([{ status: end }]);
     });
 

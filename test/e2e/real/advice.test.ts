@@ -79,7 +79,13 @@ it("the advice brings back a replica whose sticky volume is lost, and leaves the
   const Capability = { AccessMode: "single-node-single-writer", AttachmentMode: "file-system" };
   const createVolume = (NodeID: string) =>
     operator(cluster, "PUT", "/v1/volume/host/create?namespace=shop", {
-      Volume: { Name: "db", Namespace: "shop", PluginID: "mkdir", NodeID, RequestedCapabilities: [Capability] },
+      Volume: {
+        Name: "db",
+        Namespace: "shop",
+        PluginID: "mkdir",
+        NodeID,
+        RequestedCapabilities: [Capability],
+      },
     });
   const get = (path: string) => operator(cluster, "GET", `${path}?namespace=shop`);
   const claims = () => get("/v1/volumes/claims");

@@ -127,7 +127,10 @@ describe.each(["existing-nomad", "nomad"] as const)("%s", (name) => {
     await submit("purged", "exit 0");
     await eventually(async () => {
       expect(await get("retried", "/allocations")).toHaveLength(2);
-      expect([await resultOf("retried"), await resultOf("purged")]).toEqual(["complete", "complete"]);
+      expect([await resultOf("retried"), await resultOf("purged")]).toEqual([
+        "complete",
+        "complete",
+      ]);
     });
   });
 

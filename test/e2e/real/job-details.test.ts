@@ -137,7 +137,10 @@ it("shows a stack trace that is longer than the tail, on stdout, beside a notice
 });
 
 it("says when and why a check fails, also after Nomad has blamed the task", async () => {
-  const server = await serveFace((_request, response) => void response.writeHead(503).end("no database"), 0);
+  const server = await serveFace(
+    (_request, response) => void response.writeHead(503).end("no database"),
+    0,
+  );
   onTestFinished(server.close);
   const check = { Name: "alive", Type: "http", Path: "/", Interval: 1e9, Timeout: 1e9 };
   const group = {
