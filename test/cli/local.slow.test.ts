@@ -2,11 +2,12 @@ import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { createInterface } from "node:readline";
 import { fileURLToPath } from "node:url";
-import { afterAll, beforeAll, expect, it } from "vitest";
+import { afterAll, beforeAll, expect, it, onTestFinished } from "vitest";
 import { CORE_FUNCTIONS } from "../../core/contracts/functions.ts";
 import { DEFAULT_LOCAL_CONFIG, LocalConfig } from "../../local/stack/config.ts";
 import { type LocalStack, startLocalStack } from "../../local/stack/stack.ts";
 import { NODE_COMPILE_CACHE } from "../helpers/cli.ts";
+import { reply, startScriptedServer } from "../helpers/scripted-server.ts";
 import { drover } from "./in-process.ts";
 
 const GROUP = "nomad-clients";
@@ -152,10 +153,30 @@ it("says what it writes to a real server before it does", async () => {
   expect(code).toBe(1);
 });
 
-function startLocal(args: readonly string[]) {
+it("gives its console the shell's Prometheus beside a real Nomad", async () => {
+  const asked = Promise.withResolvers<string>();
+  const prometheus = await startScriptedServer(({ url }, response) => {
+    asked.resolve(url.pathname);
+    reply(response, 503, "away");
+  });
+  onTestFinished(prometheus.close);
+  const { process: child, lines } = startLocal(["--port", "0", "--json", "--real", "nomad"], {
+    PROMETHEUS_ADDR: prometheus.address,
+    NOMAD_TOKEN: stack.cluster.nomad.managementToken,
+  });
+  onTestFinished(() => void child.kill("SIGINT"));
+  const { origin, hash } = new URL(JSON.parse((await lines.next()).value).console);
+  const login = `${origin}/login?key=${hash.replace("#token=", "")}`;
+  const key = await (await fetch(login, { method: "POST", headers: { origin } })).text();
+  const events = await fetch(`${origin}/events?key=${key}&list=services&id=web`);
+  expect(await asked.promise).toContain("/api/v1/query");
+  await events.body.cancel();
+});
+
+function startLocal(args: readonly string[], variables = {}) {
   const program = fileURLToPath(new URL("../../bin/drover.ts", import.meta.url));
   const child = spawn(process.execPath, [program, "local", ...args], {
-    env: { NODE_COMPILE_CACHE, ...process.env, ...stack.environment },
+    env: { NODE_COMPILE_CACHE, ...process.env, ...stack.environment, ...variables },
     stdio: ["ignore", "pipe", "inherit"],
   });
   return { process: child, lines: createInterface(child.stdout)[Symbol.asyncIterator]() };

@@ -213,7 +213,7 @@ const INSTANCES = [
 /** One whose agents can be started, too. */
 export type OwnCluster = Cluster &
   OwnAgents &
-  Pick<RealNomad, "killClient" | "startClient" | "addClient">;
+  Pick<RealNomad, "killClient" | "startClient" | "addClient" | "freezeClient">;
 
 /** Starts a Nomad of its own, by default with two clients. */
 export async function startOwnCluster(
@@ -236,6 +236,7 @@ export async function startOwnCluster(
     addIntroduced: (token, isIneligible) =>
       add(isIneligible ? { default_ineligible: true } : {}, token),
     stopServer: nomad.stopServer,
+    freezeClient: nomad.freezeClient,
     addCopy: (node, instanceId) => nomad.addCopy(node.instanceId, { instanceId, zone: node.zone }),
     restartAgent: ({ instanceId }) => nomad.restartAgent(instanceId),
   };

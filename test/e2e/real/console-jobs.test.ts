@@ -99,6 +99,7 @@ it("folds a long line, and keeps what a terminal would show", async () => {
   await sees(log.locator("pre"), /^x{300} … \(8700 more.*\ndone 10% done 50%\nمی\u200cخواهم$/);
   await log.getByRole("button", { name: "Show all" }).click();
   await sees(log, /x{9000}/);
+  await log.getByRole("button", { name: "Show less" }).click();
 });
 
 it("keeps an opened log while newer lines push it out of the tail", async () => {

@@ -12,7 +12,7 @@ import { jobBody } from "../../contract-suites/nomad/jobs.ts";
 import { runCli, startCliWorld } from "../../helpers/cli.ts";
 import { cardsOf, follow, startRelay } from "../../helpers/job-page.ts";
 import { REPOSITORY } from "../../helpers/samples.ts";
-import { eventually } from "../../helpers/wait.ts";
+import { eventually, until } from "../../helpers/wait.ts";
 import { program } from "../machinery/programs.ts";
 
 const FILE = join(REPOSITORY, "examples/minimal.yaml");
@@ -170,6 +170,14 @@ it("says that a client has deleted an allocation's logs", async () => {
   await expect.poll(logs).toMatchObject([{ text: matching(/^Nomad has deleted its logs/) }]);
 });
 
+it("lets the search find a service by its name", async () => {
+  await submit(IDLE, { id: "svc-17" }, { Name: "checkout" });
+  await eventually(async () => {
+    const { cells } = (await look(servicesPage))["Task groups"];
+    expect(cells.find(({ Job }) => Job.text === "svc-17").Job.alias).toContain("checkout");
+  });
+});
+
 it("follows 40 logs through a deployment, and through a pause behind a load balancer", async () => {
   const relay = await startRelay(nomad.address, 4);
   onTestFinished(relay.close);
@@ -187,4 +195,19 @@ it("follows 40 logs through a deployment, and through a pause behind a load bala
   await expect.poll(count("new version")).toBe(10);
   await expect.poll(count("after a pause")).toBe(10);
   expect(printed.stderr).not.toMatch(/drover:|connected again/);
+});
+
+// Last, since it takes the nodes away.
+it("blames neither NOMAD_ADDR nor the task for the logs of a node that hangs", async () => {
+  await submit(`echo ready; ${IDLE}`, { id: "hanging", group: NO_RETRY });
+  const card = async () => (await pageOf("hanging"))["Last log lines"];
+  await expect.poll(card).toMatchObject({ logs: [{ text: "ready" }] });
+  for (const index of nomad.nodes.keys()) onTestFinished(nomad.freezeClient(index));
+  const said = [];
+  await until(async () => {
+    const { logs = [], note } = await card();
+    said.push(logs[0]?.text ?? note);
+    return said.at(-1).includes("node is down");
+  });
+  for (const text of said) expect(text).toMatch(/^its node (does not answer|is down)/);
 });
