@@ -1,24 +1,14 @@
 import { AutoScalingClient } from "@aws-sdk/client-auto-scaling";
 import { listGroups } from "../core/clients/aws/auto-scaling.ts";
 import { readScalingGroup } from "../core/clients/aws/scaling-group.ts";
-import { groupName, serversGroup } from "../core/contracts/config/cluster.ts";
 import { expandEntries, isPattern, selects } from "../core/contracts/config/group-names.ts";
 import type { Config } from "../core/contracts/config/index.ts";
 import { UserError } from "../views/errors.ts";
+import { groupNamed, namesOf } from "../views/group-names.ts";
 import { answered, ask } from "../views/sources/answer.ts";
 import { openClient } from "../views/sources/aws.ts";
 import type { Deployment } from "./deployment.ts";
 import { printError } from "./output.ts";
-
-/** The configured groups that a name stands for: a group, a node pool, a pool of `cluster`, or `servers`. */
-export function groupsNamed(config: Config | undefined, name: string): string[] {
-  if (!config) return [];
-  const all = namesOf(config);
-  if (all.some((each) => selects(each, name))) return [name];
-  const poolGroups = config.groups.filter(({ join }) => join.nodePool === name);
-  if (poolGroups.length > 0) return poolGroups.map((group) => group.name);
-  return all.filter((each) => each === groupName(config.name, name));
-}
 
 /**
  * Resolves a name to one group. A group that exists only in Auto Scaling is accepted, too, since the file may have been
@@ -27,15 +17,11 @@ export function groupsNamed(config: Config | undefined, name: string): string[] 
  * @throws {UserError} with the valid names.
  */
 export async function findGroup(
-  { config }: Pick<Deployment, "config">,
+  { config }: Deployment,
   name: string,
   json = false,
 ): Promise<string> {
-  const [group, ...others] = groupsNamed(config, name);
-  if (others.length > 0)
-    throw new UserError(
-      `node pool ${name} has several groups: choose from ${[group, ...others].join(", ")}`,
-    );
+  const group = groupNamed(config, name);
   if (group && group !== name) printError(`using the group ${group} for ${name}`);
   if (!group && !json && config && (await isUnknownInAws(name))) throw noSuchGroup(config, name);
   return group ?? name;
@@ -56,14 +42,6 @@ export async function withExistingGroups(config: Config): Promise<Config> {
     answered(await ask(() => listGroups(openClient(AutoScalingClient), patterns))) ?? [];
   const names = found.map((group) => readScalingGroup(group).name);
   return { ...config, groups: expandEntries(config.groups, names) };
-}
-
-/** The groups of the clients and of the servers. */
-export function namesOf(config: Config): string[] {
-  return [
-    ...config.groups.map(({ name }) => name),
-    ...(config.cluster ? [serversGroup(config)] : []),
-  ];
 }
 
 function noSuchGroup(config: Config, name: string): UserError {

@@ -3,6 +3,7 @@ import { expandEntries } from "../../core/contracts/config/group-names.ts";
 import { ENVIRONMENT } from "../../core/contracts/names.ts";
 import { describeVolume } from "../../core/health/kept-volumes.ts";
 import { explain, UserError } from "../../views/errors.ts";
+import { groupsNamed, namesOf } from "../../views/group-names.ts";
 import { volumesOn } from "../../views/kept-volumes.ts";
 import {
   type ComparedNode,
@@ -30,7 +31,6 @@ import {
   tableOption,
 } from "../deployment.ts";
 import { formatTable } from "../format-table.ts";
-import { groupsNamed, namesOf } from "../groups.ts";
 import { print, printError } from "../output.ts";
 import { wrapMessage } from "../wrap.ts";
 

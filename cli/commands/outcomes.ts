@@ -2,6 +2,7 @@ import { Command } from "commander";
 import { selects } from "../../core/contracts/config/group-names.ts";
 import { counted } from "../../core/contracts/util/text.ts";
 import { formatTime } from "../../core/contracts/util/time.ts";
+import { groupsNamed } from "../../views/group-names.ts";
 import {
   describeOutcome,
   type End,
@@ -17,7 +18,7 @@ import {
   tableOption,
 } from "../deployment.ts";
 import { formatTable } from "../format-table.ts";
-import { checkGroup, groupsNamed } from "../groups.ts";
+import { checkGroup } from "../groups.ts";
 import { readPastTime } from "../input.ts";
 import { print } from "../output.ts";
 

@@ -20,9 +20,9 @@ import { isFullyHealthy, type ServiceRow } from "../../core/contracts/stored/ser
 import type { Product } from "../../core/contracts/stored/snapshots.ts";
 import { listed } from "../../core/contracts/util/text.ts";
 import { explain } from "../../views/errors.ts";
+import { namesOf } from "../../views/group-names.ts";
 import { type ConsulView, readConsul } from "../../views/sources/nodes.ts";
 import { ok, type Result, wrong } from "../doctor/finding.ts";
-import { namesOf } from "../groups.ts";
 import { readInstancesOf } from "../instances.ts";
 import { REAL } from "../servers.ts";
 import { openThroughServer } from "../verify/connection.ts";

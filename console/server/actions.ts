@@ -1,5 +1,4 @@
 import * as z from "zod";
-import { findGroup } from "../../cli/groups.ts";
 import { exampleOf, fieldsOf, newRunId, requestRun } from "../../cli/runbooks.ts";
 import { RotationName } from "../../core/contracts/config/rotation.ts";
 import {
@@ -10,6 +9,7 @@ import {
 } from "../../core/contracts/events/runbooks.ts";
 import type { RunId } from "../../core/contracts/ids.ts";
 import { UserError } from "../../views/errors.ts";
+import { groupNamed } from "../../views/group-names.ts";
 import { instanceIdOf } from "../../views/node-names.ts";
 import { describeNotPickedUp, PICK_UP_SECONDS, readPlan } from "../../views/runs.ts";
 import { dryRunFailure, rotationJournal, runJournal } from "../../views/sources/journals.ts";
@@ -79,14 +79,14 @@ export class Actions {
 
   /** @returns the id of the dry run. @throws {UserError} when a field is wrong. */
   async dryRun(body: unknown): Promise<RunId> {
-    const { table, bus, variables } = this.#cluster;
+    const { config, table, bus, variables } = this.#cluster;
     const { runbook, detail: fields } = readForm(body);
     if (Array.isArray(fields.nodes)) {
       const ids = fields.nodes.map((word) => instanceIdOf(word, variables, async () => table));
       fields.nodes = await Promise.all(ids);
     }
     if (typeof fields.group === "string")
-      fields.group = await findGroup(this.#cluster, fields.group, true);
+      fields.group = groupNamed(config, fields.group) ?? fields.group;
     // With its id, a request that is sent twice is one run.
     const detail = { ...fields, id: newRunId(runbook) };
     const { wrong } = parseRunbookRequest(runbook, detail);

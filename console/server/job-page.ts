@@ -84,7 +84,7 @@ export function jobPage(cluster: Cluster, id: string, query: string): OpenPage {
     const unlisted = "The list has no such service or system job.";
     const failed = { title: "Failed allocations", logs: failures.value?.flatMap(failureLogs) };
     const sections = [
-      idle.value?.why && card(idle, { title: "Not running", note: idle.value.why }, idle.value.why),
+      idle.value?.why && card(idle, { title: "Status", note: idle.value.why }, idle.value.why),
       !isBatch &&
         !isStopped &&
         taskGroupsCard(cluster, rowsOf(cluster, job), repairOnPage, unlisted),

@@ -137,7 +137,7 @@ it.each([
   if (job.type === "service") nomad.stopJob("idle");
   await clock.advance(30);
   const cards = await pageOf("idle");
-  expect([cards["Not running"].note, cards["Task groups"]]).toEqual([
+  expect([cards.Status.note, cards["Task groups"]]).toEqual([
     expect.stringMatching(why),
     undefined,
   ]);

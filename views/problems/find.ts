@@ -4,6 +4,7 @@ import { kindOfAlarm } from "../../core/contracts/alarms.ts";
 import { isServersGroup } from "../../core/contracts/config/cluster.ts";
 import { entryOf } from "../../core/contracts/config/group-names.ts";
 import { NEWS, type News } from "../../core/contracts/events/news.ts";
+import { GroupName } from "../../core/contracts/ids.ts";
 import { type Lifecycle, lifecycleOf } from "../../core/contracts/lifecycle.ts";
 import { modeOf } from "../../core/contracts/stored/mode.ts";
 import type { RunItem, RunNode } from "../../core/contracts/stored/run-item.ts";
@@ -196,7 +197,8 @@ function awaitsHealing(
   if (view.state !== "down" || !control?.sweep || sweepProblems(control.sweep, now)[0])
     return false;
   const { item, configured = config.mode } = modesOf(control, config);
-  const isHealed = entryOf(config, group) && modeOf(item, group, now, configured) === "act";
+  const name = GroupName.safeParse(group).data;
+  const isHealed = entryOf(config, name) && modeOf(item, name, now, configured) === "act";
   const signs = ["in-service-but-not-ready", "in-service-but-critical"];
   return Boolean(isHealed) && disagreements.every(({ kind }) => signs.includes(kind));
 }

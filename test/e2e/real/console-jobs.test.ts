@@ -135,7 +135,7 @@ it("finds a service by its state, also after a reload", async () => {
 it("says why a job does not run", async () => {
   stack.cluster.nomad.registerJob({ id: "huge", type: "batch", memoryMb: 9e6, nodePool: "all" });
   await go("services/huge");
-  await sees(card("Not running"), "memory exhausted");
+  await sees(card("Status"), "memory exhausted");
   await inspect("job-unplaced", page);
 });
 
@@ -232,16 +232,25 @@ it("shows an operator's reason as it was written, in a column that is wide enoug
   expect((await cell.boundingBox())?.width).toBeGreaterThan(200);
   const overflow = await card("Latest runs").evaluate((it) => it.scrollWidth - it.clientWidth);
   expect(overflow).toBe(0);
-  const dryRun = ["run", "redrive-dead-letters", "run-runbook", "--dry-run", "--reason", reason];
-  expect(await runCli(dryRun, stack.environment)).toMatchObject({ code: 0 });
-  const dryRuns = card("Latest dry runs");
-  await sees(dryRuns, "Redrive Dead Letters");
-  expect(await dryRuns.evaluate((it) => it.scrollWidth - it.clientWidth)).toBe(0);
   await page.setViewportSize(SCREENS.wide);
   await card("Latest runs").getByRole("link").click();
   await sees(card("Request"), reason);
   await go(`nodes/${FIRST}`);
   await sees(card("Timeline"), reason);
+});
+
+it("fits runs of every kind into their card at 1280 px", async () => {
+  for (const args of [
+    ["redrive-dead-letters", "run-runbook"],
+    ["cordon-nodes", SECOND],
+  ])
+    await runCli(["run", ...args, "--reason", "a check"], stack.environment);
+  await go("runs");
+  await page.setViewportSize({ width: 1_280, height: 800 });
+  await sees(card("Latest runs"), /0 of 1 cordoned.*Redrive Dead\sLetters/s);
+  const overflow = await card("Latest runs").evaluate((it) => it.scrollWidth - it.clientWidth);
+  await inspect("runs-kinds", page);
+  expect(overflow).toBe(0);
 });
 
 it("keeps a service red while Nomad fails, and marks it as stale", async () => {

@@ -196,6 +196,7 @@ async function inspectCharts() {
   await charts.getByRole("img", { name: "Chart of CPU" }).hover();
   await sees(charts.locator("figcaption").last(), /\d{4}-.* UTC/);
   expect(await heights()).toEqual(before);
+  await page.setViewportSize(SCREENS.wide);
   await page.keyboard.type("gj");
 }
 
