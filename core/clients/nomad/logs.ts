@@ -77,8 +77,17 @@ function callFor(log: LogRef, bytes: number, flag: "plain" | "follow") {
   return { method: "GET", path: `/v1/client/fs/logs/${allocation}`, query } as const;
 }
 
+const SLOW_MILLISECONDS = 1_000;
+
+/**
+ * When a server gives up its connection to a hung client, it ends the waiting requests like those for an empty log. So an empty
+ * answer that was slow is asked for again, and Nomad then names the error.
+ */
 async function readTail(http: ApiHttp, log: LogRef, bytes: number): Promise<string> {
-  return (await http.send(callFor(log, bytes, "plain")))?.body ?? "";
+  const read = async () => (await http.send(callFor(log, bytes, "plain")))?.body ?? "";
+  const startedAt = performance.now();
+  const text = await read();
+  return text === "" && performance.now() - startedAt > SLOW_MILLISECONDS ? read() : text;
 }
 
 /** Stands before what is left of a line. That line is kept, since it may be a long stack trace that fills most of the tail. */

@@ -2,8 +2,9 @@
 import axe from "axe-core";
 import type { Browser, Locator, Page } from "playwright-core";
 import { afterAll, afterEach, beforeAll, expect, it } from "vitest";
+import { RUNBOOK_SOURCE } from "../../../core/contracts/names.ts";
 import { SAMPLE_CONFIG } from "../../../local/stack/config.ts";
-import { type LocalStack, startLocalStack } from "../../../local/stack/stack.ts";
+import { LOCAL_BUS, type LocalStack, startLocalStack } from "../../../local/stack/stack.ts";
 import { runCli } from "../../helpers/cli.ts";
 import { spawnConsole } from "../../helpers/console.ts";
 import { HANG_LIMITS, until } from "../../helpers/wait.ts";
@@ -240,14 +241,18 @@ it("shows an operator's reason as it was written, in a column that is wide enoug
 });
 
 it("fits runs of every kind into their card at 1280 px", async () => {
-  for (const args of [
-    ["redrive-dead-letters", "run-runbook"],
-    ["cordon-nodes", SECOND],
-  ])
-    await runCli(["run", ...args, "--reason", "a check"], stack.environment);
+  const by = "arn:aws:sts::123456789012:assumed-role/operators/someone@shop.test";
+  const request = (DetailType: string, detail: object) => ({
+    ...{ EventBusName: LOCAL_BUS, Source: RUNBOOK_SOURCE, DetailType },
+    Detail: JSON.stringify({ ...detail, why: "a check", by }),
+  });
+  stack.cluster.aws.eventBridge.putEvents([
+    request("Redrive Dead Letters", { function: "run-runbook" }),
+    request("Cordon Nodes", { nodes: [SECOND] }),
+  ]);
   await go("runs");
   await page.setViewportSize({ width: 1_280, height: 800 });
-  await sees(card("Latest runs"), /0 of 1 cordoned.*Redrive Dead\sLetters/s);
+  await sees(card("Latest runs"), /^(?=.*0 of 1 cordoned).*Redrive Dead\sLetters/s);
   const overflow = await card("Latest runs").evaluate((it) => it.scrollWidth - it.clientWidth);
   await inspect("runs-kinds", page);
   expect(overflow).toBe(0);
