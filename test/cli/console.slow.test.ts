@@ -67,7 +67,7 @@ describe("what the console shows", () => {
     });
     const cluster = watch({ variables: { ...deployment.variables, NOMAD_TOKEN } });
     expect((await look(cluster)).tone).toBe("ok");
-    expect(cluster.raft.nomad.state.why).toContain("operator");
+    expect(cluster.raft.nomad.state.why).toContain("may not read the servers");
   });
 
   it("leaves a node that is down to healing, unless Drover only observes", async () => {

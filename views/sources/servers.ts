@@ -73,3 +73,13 @@ export async function askServer<Value>(
     return read(connection.http);
   }).finally(() => connection.close());
 }
+
+/** Whether the product knows the token in the environment, whatever that may do. */
+export async function isTokenValid(
+  kind: keyof typeof SERVERS,
+  variables: Variables,
+): Promise<boolean> {
+  const path = kind === "vault" ? "/v1/auth/token/lookup-self" : "/v1/acl/token/self";
+  const answer = await askServer(kind, variables, (http) => http.send({ method: "GET", path }));
+  return answer.kind === "said" && answer.value !== undefined;
+}

@@ -48,11 +48,6 @@ export class Source<Value> {
       : undefined;
   }
 
-  /** Why the last read has failed, if it has. */
-  get error(): Error | undefined {
-    return this.#answer?.kind === "failed" ? this.#answer.error : undefined;
-  }
-
   get state(): SourceState {
     const [title, answer, asOf] = [this.#title, this.#answer, this.#answeredAt?.getTime()];
     if (answer?.kind === "not-asked") return { title, state: "not-asked", why: answer.because };

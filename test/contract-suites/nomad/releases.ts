@@ -60,8 +60,10 @@ export function releasesContract(
       const quick = jobOf({ id: "contract-quick", type: "batch", runsSeconds: 0.2 });
       await quick.register({ group: { MaxRunDuration: 60e9 } });
       const listed = async (id: string) => (await findBatches(http, id)).rows[0].result;
-      for (const id of ["contract-late", "contract-quick"])
+      for (const id of ["contract-late", "contract-quick"]) {
+        await until(async () => (await statusesOf(id)).includes("complete"));
         await until(async () => (await get(`/v1/job/${id}`)).Status === "dead");
+      }
       expect([await listed("contract-late"), await listed("contract-quick")]).toEqual([
         end,
         "complete",
