@@ -59,6 +59,8 @@ export function openRuns(table: TableConnection): RunReader {
       const isStopping = !asked?.dryRun && stopped?.stopped && !stopped.finished;
       return isStopping ? { ...run, result: requested } : run;
     }
+    // Before 0.15.0, a dry run stored no attempt.
+    if (asked?.dryRun && !rotationAttempt) return run;
     const end = ends.get(rotationAttempt);
     if (end) return { ...run, result: resultOf(end) };
     const record = rotations.find(({ attempt }) => attempt && attempt.id === rotationAttempt);

@@ -92,23 +92,25 @@ groups:
           runbook_url: docs/alarms.md#task-out-of-memory
 
       - alert: PeriodicJobFailed
-        # A run has failed and is not being repeated, and no run that Nomad still knows has completed. A parameterized job may
-        # have thousands of earlier runs, so for it the same also counts within the last hour.
+        # A run has failed and is not being repeated, and no run that Nomad still knows has completed. A parameterized job needs
+        # three such runs, since one may have had bad input. It may have thousands of earlier runs, so the last hour counts, too.
         expr: >-
-          (count by (namespace, parent_id, task_group) (nomad_nomad_job_summary_failed{parent_id!=""} > 0
+          ((count by (namespace, parent_id, task_group) (nomad_nomad_job_summary_failed{periodic_id!=""} > 0
           unless nomad_nomad_job_summary_running + nomad_nomad_job_summary_starting > 0)
+          or count by (namespace, parent_id, task_group) (nomad_nomad_job_summary_failed{dispatch_id!=""} > 0
+          unless nomad_nomad_job_summary_running + nomad_nomad_job_summary_starting > 0) > 2)
           unless on (namespace, parent_id, task_group) nomad_nomad_job_summary_complete > 0)
           or
           (count by (namespace, parent_id, task_group) (nomad_nomad_job_summary_failed{dispatch_id!=""} > 0
           unless nomad_nomad_job_summary_running + nomad_nomad_job_summary_starting > 0
-          unless on (namespace, exported_job, task_group) nomad_nomad_job_summary_failed offset 1h > 0)
+          unless on (namespace, exported_job, task_group) nomad_nomad_job_summary_failed offset 1h > 0) > 2
           unless on (namespace, parent_id, task_group) (nomad_nomad_job_summary_complete > 0
           unless on (namespace, exported_job, task_group) nomad_nomad_job_summary_complete offset 1h > 0))
         for: 5m
         labels:
           severity: routine
         annotations:
-          summary: The recent runs of job {{ $labels.parent_id }} in namespace {{ $labels.namespace }} have failed. This alert also ends when Nomad forgets them.
+          summary: The recent runs of job {{ $labels.parent_id }} in namespace {{ $labels.namespace }} have failed. This alert also ends when they are no longer recent.
           runbook_url: docs/alarms.md#periodic-job-failed
 
       - alert: ServiceErrors

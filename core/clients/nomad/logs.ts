@@ -108,5 +108,5 @@ function splitLines(isCut: boolean, onLine: (line: string) => void) {
     if (rest.length > MAX_LINE_LENGTH) [lines[lines.length], rest] = [rest, ""];
     for (const line of lines) onLine(line);
   };
-  return { write, end: () => rest && write("\n") };
+  return { write, end: () => rest && rest !== CUT_OFF && write("\n") };
 }

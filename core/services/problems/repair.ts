@@ -33,15 +33,19 @@ export function keptRepairOf(group: GroupName, mode: Mode = "act"): Repair {
 export function stickyRepairOf(
   service: ServiceStatus,
   nodes: ReadonlyMap<string, ClusterNode>,
+  lacksCapacity: boolean,
 ): Repair | undefined {
   const { group, allocations, unplaced } = service;
   const volumes = group.volumes.filter(({ sticky }) => sticky).map(({ source }) => source);
   if (!unplaced || volumes.length === 0 || hasFailedDeployment(service)) return undefined;
   const byAge = allocations.toSorted((a, b) => +a.createdAt - +b.createdAt);
-  const stranded = [...new Map(byAge.map((each) => [each.name, each])).values()].filter(
-    ({ nodeId }) => (nodes.get(nodeId)?.status ?? "down") === "down",
-  );
-  if (stranded.length === 0) return undefined;
+  const latest = [...new Map(byAge.map((each) => [each.name, each])).values()];
+  const stranded = latest.filter(({ nodeId }) => (nodes.get(nodeId)?.status ?? "down") === "down");
+  if (stranded.length === 0) {
+    const mayBeForgotten = service.job.isStable && latest.length < group.count;
+    const ofNode = lacksCapacity && { needsNode: true };
+    return mayBeForgotten ? { ...unknownClaimRepairOf(group, volumes), ...ofNode } : undefined;
+  }
   // The claims of the other replicas keep those with their data.
   const select = `.[] | select(.AllocID | IN(${stranded.map(({ id }) => `"${id}"`).join(", ")})).ID`;
   return {
@@ -51,6 +55,15 @@ export function stickyRepairOf(
       ` | xargs -I{} ${nomad(group, "volume claim delete -y")} {}`,
       ` && ${nomad(group, "job eval", group.jobId)}`,
     ].join(""),
+  };
+}
+
+/** Nomad collects a lost allocation after an hour, and nothing then shows which claim was that replica's. */
+function unknownClaimRepairOf(group: TaskGroup, volumes: readonly string[]): Repair {
+  const filters = `-job=${quoted(group.jobId)} -group=${quoted(group.name)}`;
+  return {
+    advice: `It may wait for a sticky volume ${listed(volumes)} whose node is gone. Create the volume on another node with nomad volume create. If a claim names a lost volume, delete it with nomad volume claim delete, and run nomad job eval. The replica then starts without its data. To list the claims:`,
+    command: `${nomad(group, "volume claim list")} ${filters}`,
   };
 }
 

@@ -109,6 +109,15 @@ it("the advice brings back a replica whose sticky volume is lost, and leaves the
     expect(row.repair.advice).toContain("sticky volume db");
     return row;
   });
+  // Nomad forgets the lost replica, and keeps its claim.
+  const later = await eventually(async () => {
+    await operator(cluster, "PUT", "/v1/system/gc");
+    const row = await rowIn(cluster, id);
+    expect(row.repair.advice).toContain("To list the claims");
+    return row.repair;
+  });
+  const { stdout } = await promisify(exec)(later.command, { env });
+  expect(stdout.match(/ sticky /g)).toHaveLength(2);
   expect(await running()).toHaveLength(1);
   await promisify(exec)(repair.command, { env });
   await expect.poll(running).toHaveLength(2);

@@ -44,8 +44,14 @@ function dispatchedRuns(ends: Record<number, "complete" | "failed">) {
 
 test.each([
   ["only failures", 1, { 5: "failed", 10: "failed", 15: "failed" }],
-  ["failures for an hour after a success", 1, { 5: "complete", 70: "failed", 80: "failed" }],
-  ["a success among the failures", 0, { 70: "failed", 75: "complete", 80: "failed" }],
+  [
+    "failures for an hour after a success",
+    1,
+    { 5: "complete", 70: "failed", 75: "failed", 80: "failed" },
+  ],
+  ["one failure at the end of a burst", 0, { 5: "complete", 50: "failed" }],
+  ["one failure", 0, { 50: "failed" }],
+  ["a success among the failures", 0, { 65: "failed", 70: "failed", 75: "complete", 80: "failed" }],
   ["an old failure before an old success", 0, { 5: "failed", 10: "complete" }],
 ])("a parameterized job with %s has %i alerts", (_, count, ends) =>
   expectOfRules(dispatchedRuns(ends), {
