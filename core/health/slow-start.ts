@@ -62,12 +62,11 @@ export async function rejudgeSlowStarts(
     if (!hasStartedLate(of)) return false;
     const row = rows?.find((each) => rowKey(each) === rowKey(of));
     if (!row) return hasDrainFailed ? false : undefined;
-    // The list may not know yet of a replica that has just started.
-    const others = all.filter(
-      (each) =>
-        each !== of && isSameTaskGroup(each, of) && mayServe(each) && !hasJustStarted(each, now),
-    );
-    return row.healthy >= Math.min(others.length + 1, row.desired);
+    const peers = all.filter((each) => each !== of && isSameTaskGroup(each, of) && mayServe(each));
+    const isCounted = (others: number): boolean => row.healthy >= Math.min(others + 1, row.desired);
+    if (isCounted(peers.length)) return true;
+    // The list may or may not count a peer that has just started.
+    return isCounted(peers.filter((each) => !hasJustStarted(each, now)).length) ? undefined : false;
   };
   return all.map((each) => {
     const verdict = doubted.has(each) && isHealthy(each);

@@ -29,6 +29,7 @@ import { type DrainPass, type DrainStep, isIn, noteMovingSince } from "./state.t
  */
 export const moveNeighbours: DrainStep = {
   name: "move the other jobs",
+  id: "neighbours",
   needsNomad: true,
   isForKeptVolumes: true,
   async run(pass) {

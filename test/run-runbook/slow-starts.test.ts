@@ -38,7 +38,8 @@ it.each([
   ["the list counts it", [PEER], 2, false, true],
   ["the list counts only its peer", [PEER], 1, false, false],
   ["only its peer is missing", [], 1, false, true],
-  ["its peer has just started", [{ ...PEER, startedAt: ago(20) }], 1, false, true],
+  ["its peer has just started", [{ ...PEER, startedAt: ago(20) }], 1, false, undefined],
+  ["the list counts that peer, too", [{ ...PEER, startedAt: ago(20) }], 2, false, true],
   ["there is no list", [PEER], undefined, false, undefined],
   ["there is no list, and a drain has failed", [PEER], undefined, true, false],
 ])("the verdict on a late starter if %s", async (_, peers, healthy, hasDrainFailed, verdict) => {

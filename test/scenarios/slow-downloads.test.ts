@@ -41,6 +41,7 @@ async function replaced(
   secondsOf: (index: number) => number,
   job = {},
   nodes = 2,
+  everyStep = (_world) => {},
 ) {
   const world = await teamWithoutJobs({ instances: nodes, maxSize: 4 });
   const { aws, nomad, clock, instances } = world;
@@ -62,6 +63,7 @@ async function replaced(
   let fewest = 2;
   let seconds = 0;
   for (; seconds < 5_400 && !finished(); seconds += 2) {
+    everyStep(world);
     await advance(2);
     fewest = Math.min(fewest, ...JOBS.map((id) => nomad.serving(id).length));
   }
@@ -100,6 +102,21 @@ outsideGate(() => {
   it("a good image passes if the drained node has both replicas of each service", async () => {
     const result = await replaced("Roll Group", EIGHT_MINUTES, {}, 1);
     expect(result).toMatchObject({ outcome: "done", left: 0, fewest: 1, alarms: [] });
+  });
+
+  it("a suspended drain keeps its cordon although Nomad fails for a moment", async () => {
+    const seen = { hasFailed: false, wasUncordoned: false };
+    const result = await replaced("Replace Nodes", EIGHT_MINUTES, {}, 1, (world) => {
+      const { nomad, instances, history, nodeId } = world;
+      const node = nomad.node(nodeId(instances[0]));
+      seen.wasUncordoned ||= seen.hasFailed && Boolean(node?.eligible);
+      if (seen.hasFailed || node?.drain || !history(instances[0]).join().includes("suspended"))
+        return;
+      seen.hasFailed = true;
+      nomad.faults.set("away");
+      world.clock.in(15, () => nomad.faults.clear());
+    });
+    expect([result.outcome, seen]).toEqual(["done", { hasFailed: true, wasUncordoned: false }]);
   });
 
   it("an image on which one download hangs is stopped within ten minutes", async () => {
