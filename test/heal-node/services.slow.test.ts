@@ -45,8 +45,9 @@ it.each([{ hostVolume: "data" }, { disk: { sticky: true } }])(
   },
 );
 
-it("the data of one replica does not keep a failing node", async () => {
-  const { world, host } = await failing({ count: 2, hostVolume: "data" });
+it("the data of one replica does not keep a failing node, if its job gives it up", async () => {
+  const meta = { drover_leave_data: "true" };
+  const { world, host } = await failing({ count: 2, hostVolume: "data", meta });
   await world.clock.advance(120);
   expect(world.hostsOf("shop")).not.toContain(host);
 });

@@ -104,9 +104,10 @@ it("the data of a node that is dead when Drover first sees it is recorded before
   await world.clock.advance(3_600);
   expect(world.restarts(host).length).toBeGreaterThan(0);
   expect(world.ports.told.filter(({ nodeId }) => nodeId === host).at(-1)).toMatchObject({
-    outcome: "cut-short",
-    why: expect.stringMatching(/was not copied: db; Recycle Bin keeps its disks until .*: vol-/),
+    outcome: "reported",
+    why: expect.stringContaining("it may return with the data of db in host volume data"),
   });
+  expect(world.lifecycleState(host)).toBe("InService");
 });
 
 it("another network's node with the name and address of an instance does not stand in for it", async () => {
