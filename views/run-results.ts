@@ -59,11 +59,11 @@ export function openRuns(table: TableConnection): RunReader {
       const isStopping = !asked?.dryRun && stopped?.stopped && !stopped.finished;
       return isStopping ? { ...run, result: requested } : run;
     }
-    // Before 0.15.0, a dry run stored no attempt.
-    if (asked?.dryRun && !rotationAttempt) return run;
+    // A run that names no attempt has none to wait for.
+    if (!rotationAttempt) return run;
     const end = ends.get(rotationAttempt);
     if (end) return { ...run, result: resultOf(end) };
-    const record = rotations.find(({ attempt }) => attempt && attempt.id === rotationAttempt);
+    const record = rotations.find(({ attempt }) => attempt?.id === rotationAttempt);
     const failure = record && describeRotationFailure(record, undefined);
     const why = failure ? `the rotation is failing: ${failure}` : finished.why;
     return { ...run, result: { ...requested, why } };

@@ -309,7 +309,7 @@ async function waitForEnd(
   const rotationWatchdog = startWatchdog("rotate-tokens", `run ${id}`);
   for (;;) {
     const run = await runs.one(id);
-    const isHandedOver = run?.result?.outcome === "requested" && run.rotationAttempt;
+    const isHandedOver = run?.result?.outcome === "requested";
     if (run?.finished && !isHandedOver) return run;
     (isHandedOver ? rotationWatchdog : watchdog)(run);
     if (!json) showStatusLine(run && progressBar(run));
