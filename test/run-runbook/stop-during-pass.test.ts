@@ -61,7 +61,7 @@ it("a stop that lands during a run's pass loses none of that pass's fields", asy
 
 it("the pass loses nothing that the stop has written", async () => {
   const { stored, repeated } = await stopDuringPass({});
-  expect(stored?.stopped).toBeDefined();
+  expect(stored?.stopped).toEqual({ why: "a mistake", at: expect.any(Date), isRequested: true });
   expect(repeated).toEqual(stored);
 });
 
