@@ -42,7 +42,8 @@ export class NetworkModel {
   /** Requests to any server that ran into their timeout. */
   unanswered = 0;
   /** The latency of a single request, if it differs. @param count of the requests to that server, with this one. */
-  latencyOf: (server: ServerKind, count: number) => number | undefined = () => undefined;
+  latencyOf: (server: ServerKind, count: number, path: string) => number | undefined = () =>
+    undefined;
   /** Hears of each call. It may take more time, or throw. */
   onCall: (call: Call) => unknown = () => {};
   readonly #clock: Clock;
@@ -100,7 +101,8 @@ export class NetworkModel {
       const now = this.#clock.now().getTime();
       const [freeAt = 0] = sockets.sort((a, b) => a - b);
       const queued = Math.max(0, freeAt - now);
-      const latency = this.latencyOf(system, this.requests[system]) ?? this.milliseconds[system];
+      const latency =
+        this.latencyOf(system, this.requests[system], request.path) ?? this.milliseconds[system];
       const needed = queued + latency;
       sockets[0] = Math.max(freeAt, now + Math.min(needed, timeout));
       await sleep(Math.min(needed, timeout));

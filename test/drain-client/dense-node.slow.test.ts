@@ -2,6 +2,7 @@
 import { describe, expect, it } from "vitest";
 import { NodeId } from "../../core/contracts/ids.ts";
 import { METRICS } from "../../core/contracts/names.ts";
+import { encodeMount, KEPT_MOUNTS_META } from "../../core/contracts/stored/local-data.ts";
 import { type Cell, denseCluster, untilDrain } from "../helpers/dense.ts";
 import { gateRow, outsideGate } from "../helpers/gate.ts";
 import type { RealLimits } from "../helpers/real-limits.ts";
@@ -193,6 +194,27 @@ describe("a forced drain", () => {
     world.cluster.aws.autoScaling.terminateInstance(world.first, true);
 
     expect(await untilDrain(world, 20)).toBeLessThan(20);
+  });
+
+  it("of a node with a kept volume begins within five minutes if its preparation takes a whole pass", async () => {
+    const keptMounts = [encodeMount("host-volume", "data")];
+    // Only a created cluster may have kept volumes.
+    const pools = [{ name: "default", instanceTypes: ["m7g.large"], minSize: 0, maxSize: 1 }];
+    const config = { cluster: { network: {}, servers: { count: 1 }, pools } };
+    const world = await denseCluster(
+      { allocations: 4, ms: 2_000 },
+      { policies: { keptMounts }, config },
+    );
+    const { cluster, clock, first } = world;
+    const node = cluster.nomad.node(cluster.nodeId(first));
+    node.hostVolumes = ["data"];
+    node.meta = { ...node.meta, [KEPT_MOUNTS_META]: JSON.stringify(keptMounts) };
+    cluster.nomad.registerJob({ id: "db", check: true, hostVolume: "data" });
+    await clock.advance(60);
+    cluster.aws.autoScaling.terminateInstance(first, false);
+
+    expect(await untilDrain(world, 300)).toBeLessThan(300);
+    expect(await world.history()).toContain("stopped service-0.g[0] ahead of the drain");
   });
 
   it.each([

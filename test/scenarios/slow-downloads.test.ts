@@ -4,6 +4,8 @@ import { gateRow, outsideGate } from "../helpers/gate.ts";
 import { KeptCluster } from "../helpers/kept-cluster.ts";
 import { observedCluster, withHealing } from "../helpers/observed.ts";
 import { startOn } from "../helpers/placement.ts";
+import { RealLimits } from "../helpers/real-limits.ts";
+import { GROUP } from "../helpers/scenario.ts";
 
 async function teamWithoutJobs(group = {}) {
   const world = await observedCluster({ group, edit: withHealing });
@@ -117,6 +119,31 @@ outsideGate(() => {
       world.clock.in(15, () => nomad.faults.clear());
     });
     expect([result.outcome, seen]).toEqual(["done", { hasFailed: true, wasUncordoned: false }]);
+  });
+
+  it("Replace Nodes waits for downloads although Nomad is too slow to say whether they advance", async () => {
+    const world = new RealLimits({ nodes: 1 });
+    const { clock, first, cluster } = world;
+    const { aws, nomad } = cluster;
+    for (const id of JOBS) nomad.registerJob({ id, count: 2, check: true });
+    await clock.advance(180);
+    const { advance } = slowDownloads({ nomad, clock }, JOBS, (id) =>
+      EIGHT_MINUTES(JOBS.indexOf(id)),
+    );
+    aws.autoScaling.setDesiredCapacity(GROUP, 2);
+    for (let seconds = 0; seconds < 180; seconds += 5) await advance(5);
+
+    const old = nomad.node(cluster.nodeId(first));
+    world.latencyOf = (_server, _count, path) =>
+      old.drain && /^\/v1\/allocations\?.*NodeID/.test(path) ? 4_000 : undefined;
+    world.ask("Replace Nodes", { nodes: [first] });
+    let fewest = 2;
+    for (let seconds = 0; seconds < 1_800 && !world.run?.finished; seconds += 2) {
+      await advance(2);
+      fewest = Math.min(fewest, ...JOBS.map((id) => nomad.serving(id).length));
+    }
+    expect(world.unanswered).toBeGreaterThan(0);
+    expect([world.run.finished?.outcome, fewest], await world.history()).toEqual(["done", 1]);
   });
 
   it("an image on which one download hangs is stopped within ten minutes", async () => {

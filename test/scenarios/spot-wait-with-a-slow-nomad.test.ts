@@ -4,6 +4,7 @@ import { play } from "../bench/twin/play.ts";
 import { TABLE } from "../bench/twin/stories.ts";
 import { denseCluster, untilDrain } from "../helpers/dense.ts";
 import { gateRow, outsideGate } from "../helpers/gate.ts";
+import { startOn } from "../helpers/placement.ts";
 
 async function warned(ms: number, options = {}) {
   const world = await denseCluster({ allocations: 15, ms }, { slots: 16, spot: true, ...options });
@@ -89,4 +90,27 @@ it.each(gateRow([4, 2]))(
     cluster.aws.ec2.interruptSpot(first);
     expect(await untilDrain(world, 120)).toBeLessThan(45);
   },
+);
+
+outsideGate(() =>
+  it("a migrating disk arrives although its node's allocations can't be read after a brief wait", async () => {
+    const world = await denseCluster({ allocations: 2, ms: 20 }, { spot: true });
+    const { cluster, clock, first, instances } = world;
+    const { nomad } = cluster;
+    const nodeId = (id: string) => cluster.nodeId(id);
+    const disk = { sticky: true, migrate: true, copySeconds: 50 };
+    await startOn({ nomad, clock, nodeId }, first, { id: "cache", disk });
+    nomad.writes.setEligibility(nomad.node(nodeId(instances[1])), false);
+    await clock.advance(60);
+
+    cluster.aws.ec2.interruptSpot(first);
+    await clock.advance(7);
+    expect(await world.history()).toContain("a cordoned node may become eligible again");
+    expect(world.witness.drainBegunAt.size).toBe(0);
+    world.latencyOf = (_server, _count, path) =>
+      path.includes(`${nodeId(first)}/allocations`) ? 6_000 : undefined;
+    await clock.advance(180);
+    expect(nomad.disksLeftBehind().map(({ job }) => job.id)).toEqual([]);
+    expect([nomad.serving("cache").length, world.killed]).toEqual([1, 0]);
+  }),
 );
