@@ -42,7 +42,6 @@ function next(record: RotationItem, now: Date): string {
 /** What a rotation does at each step that can wait. */
 const STEPS: Readonly<Record<string, string>> = {
   "know-current": "checking the old credential",
-  mint: "creating",
   test: "testing",
   settle: "publishing",
   promote: "publishing",
@@ -60,7 +59,8 @@ const STEPS: Readonly<Record<string, string>> = {
 function stateOf(record: RotationItem, now: Date): string {
   const { attempt, waiting, last, current, nothingSince } = record;
   const step = waiting ? (STEPS[waiting.step] ?? "in progress") : "starting";
-  if (attempt) return attempt.takenBack ? `rolling back: ${step}` : step;
+  if (attempt?.takenBack) return `rolling back: ${step}`;
+  if (attempt) return describeRotationFailure(record, undefined) ? "failing" : step;
   if (nothingSince) return "empty";
   if (current?.expiresAt && current.expiresAt <= now) return "expired";
   return last?.outcome ?? (current ? "never rotated" : "unknown");

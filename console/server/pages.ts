@@ -43,6 +43,7 @@ const TONES: Readonly<Record<string, Tone>> = {
   incomplete: "warn",
   "taken-back": "warn",
   expiring: "warn",
+  failing: "warn",
   refused: "bad",
   failed: "bad",
   expired: "bad",

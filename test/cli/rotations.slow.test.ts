@@ -332,6 +332,11 @@ it.each([
     { current, plan, attempt, waiting },
     { next: "in progress", state: "awaiting consumers", waitsFor: "nobody has" },
   ],
+  [
+    "what fails",
+    { attempt, waiting: { ...waiting, step: "mint", why: "Vault is sealed" } },
+    { state: "failing", waitsFor: "Vault is sealed" },
+  ],
   ["what has just begun", { attempt }, { state: "starting", waitsFor: "-" }],
   [
     "what is taken back",
