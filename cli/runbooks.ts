@@ -16,12 +16,14 @@ import { printError } from "./output.ts";
 
 /**
  * Sends the EventBridge event that starts a runbook, with the caller's ARN as the requester.
+ * @param ifUncertain what the user can do if the bus's answer is lost.
  * @throws {UserError} when the detail does not fit the runbook, or the bus refuses the event.
  */
 export async function requestRun(
   name: RunbookName,
   given: Readonly<Record<string, unknown>>,
   bus: string,
+  ifUncertain?: string,
 ) {
   // Redact the reason, since the bus archives its events.
   const detail = { ...given, ...(typeof given.why === "string" && { why: redact(given.why) }) };
@@ -36,7 +38,7 @@ export async function requestRun(
   });
   const eventId = await putOnBus(
     busEntry({ ...event, detail: { ...detail, ...(by && { by }) } }, bus),
-    asked.id && `Sending it again with the same id, ${asked.id}, is safe`,
+    ifUncertain ?? (asked.id && `Sending it again with the same id, ${asked.id}, is safe`),
   );
   const runId = runIdOf(asked, eventId);
   return { asked, eventId, runId };

@@ -58,6 +58,9 @@ export function commandFor({ config, table, bus }: Cluster, body: unknown): stri
   return `AWS_REGION=${config.region} ${exampleOf(runbook, RUNBOOKS[runbook], { ...detail, bus, table: table.table })}`;
 }
 
+/** A form has no field for the request's id, which only its button sends again. */
+const IF_UNCERTAIN = "Pressing the same button again is safe";
+
 interface Request {
   readonly runbook: RunbookName;
   readonly detail: Readonly<Record<string, unknown>>;
@@ -97,7 +100,7 @@ export class Actions {
         ? rotationJournal(table, RotationName.parse(fields.name), "dry-run")
         : undefined;
     await rotation?.read();
-    const { runId: id } = await requestRun(runbook, { ...detail, dryRun: true }, bus);
+    const { runId: id } = await requestRun(runbook, { ...detail, dryRun: true }, bus, IF_UNCERTAIN);
     const ofRotation: Entry[] = [];
     const at = Date.now();
     const result = polled("The dry run", 0.5, async (): Promise<DryRun> => {
@@ -151,6 +154,7 @@ export class Actions {
       throw new UserError(
         `the dry run is more than ${VALID_MINUTES} minutes old: make another one`,
       );
-    return (await requestRun(request.runbook, request.detail, this.#cluster.bus)).runId;
+    const { runbook, detail } = request;
+    return (await requestRun(runbook, detail, this.#cluster.bus, IF_UNCERTAIN)).runId;
   }
 }
