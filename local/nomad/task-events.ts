@@ -73,7 +73,11 @@ export const START_WAITS: Readonly<Partial<Record<TaskFault, readonly NewEvent[]
   ],
 };
 
-export const GIVEN_UP: NewEvent = { type: "Not Restarting", message: "Exceeded allowed attempts" };
+export const GIVEN_UP: NewEvent = {
+  type: "Not Restarting",
+  message: "Exceeded allowed attempts",
+  failsTask: true,
+};
 
 const UNRECOVERABLE: NewEvent = { type: "Not Restarting", message: "Error was unrecoverable" };
 

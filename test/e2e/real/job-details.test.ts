@@ -130,6 +130,7 @@ it("shows a stack trace that is longer than the tail, on stdout, beside a notice
     const cut = matching(/^\[earlier text is cut off\] 0+ ConnectException"}\nshutting down$/);
     for (const title of ["Failed allocations", "Last log lines"])
       expect(cards[title].logs).toMatchObject([{ text: matching(/^Picked up/) }, { text: cut }]);
+    expect(cards["Failed allocations"].logs[0].about).toContain("Exit Code: 1");
   });
   expect((await runCli(["services", "traced"], environment)).stdout).toMatch(
     /Picked up.*cut off\] 0+ … \(\d+ more characters.*shutting down/s,
