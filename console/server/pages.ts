@@ -41,6 +41,7 @@ const TONES: Readonly<Record<string, Tone>> = {
   stopping: "warn",
   stopped: "warn",
   incomplete: "warn",
+  blocked: "warn",
   "taken-back": "warn",
   expiring: "warn",
   failing: "warn",
