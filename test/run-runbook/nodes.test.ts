@@ -133,6 +133,19 @@ describe("Release Nodes", () => {
     );
     await scenario.runToEnd("Release Nodes", { nodes: [scenario.first] });
     expect(scenario.node()?.eligible).toBe(true);
+    expect((await scenario.record())?.finished?.why).toBe("an operator has released the node");
+  });
+
+  it("says so if the node was not cordoned", async () => {
+    const scenario = await Runbooks.atWork({}, WEB);
+    const nodes = scenario.instances.slice(0, 2);
+    await scenario.runToEnd("Cordon Nodes", { nodes: [nodes[0]] });
+    await scenario.runToEnd("Release Nodes", { nodes });
+    const reasons = nodes.map(async (each) => (await scenario.record(each))?.finished?.why);
+    expect(await Promise.all(reasons)).toEqual([
+      "an operator has released the node",
+      "an operator has released the node, which was not cordoned",
+    ]);
   });
 
   it("comes too late once Auto Scaling replaces the instance", async () => {
