@@ -123,7 +123,14 @@ async function showFaults(pool: string) {
       services: [{ healthy: 2, checks: "read", survivesNodeLoss: true }],
       allocations: expect.arrayContaining([
         expect.objectContaining({
-          checks: [{ name: expect.stringContaining("web-pair"), status: "success" }],
+          checks: [
+            {
+              name: expect.stringContaining("web-pair"),
+              status: "success",
+              at: expect.any(String),
+              output: expect.stringMatching(/nomad: \w+ ok$/),
+            },
+          ],
           used: { cpu: expect.any(Number), memory: expect.any(Number) },
           reserved: { cpu: 20, memory: 128 },
         }),
