@@ -23,7 +23,8 @@ export async function createCluster({ drover, source }, project: string, edit: (
   await trigger("issue-certificates");
 }
 
-function defaultsOf(source: string): object {
+/** The section `cluster.software` that pins a release's default versions. */
+export function defaultsOf(source: string): object {
   const pins = readFileSync(join(source, "infra/machines/software.sha256"), "utf8");
   const pairs = pins.matchAll(/^(\w+) +([a-z]+)_(.+)_linux_amd64\.zip\n(\w+)/gm);
   return Object.fromEntries(
@@ -45,7 +46,7 @@ export function editFile(project: string, edit: (config) => void): string {
 
 /**
  * The models of a team's Nomad and Auto Scaling group.
- * @returns also the variables that lead the SDK there, and the command that attaches Drover.
+ * @returns also the variables that lead the SDK and the commands there, and the command that attaches Drover.
  */
 export async function startOwnCluster(project: string, hooks = []) {
   const { cluster, environment, stop } = await startCliWorld({ account: ACCOUNT });
@@ -59,5 +60,6 @@ export async function startOwnCluster(project: string, hooks = []) {
   const init =
     `init --name shop --group clients-v1 --nomad ${environment.NOMAD_ADDR} --token-file token --yes ` +
     `--operator arn:aws:iam::${ACCOUNT}:role/operators --alarm-email ops@example.com`;
-  return { cluster, instance, endpoints, init };
+  const nomad = { NOMAD_ADDR: environment.NOMAD_ADDR, NOMAD_TOKEN: cluster.nomad.managementToken };
+  return { cluster, instance, endpoints, nomad, init };
 }
