@@ -28,6 +28,7 @@ const { positionals, values: flags } = parseArgs({
     busy: { type: "boolean" },
     "no-roll": { type: "boolean" },
     routes: { type: "boolean" },
+    real: { type: "boolean" },
   },
 });
 
@@ -49,7 +50,7 @@ const CASES: Record<string, () => Promise<Record<string, unknown>[]>> = {
   servers: async () => (await import("./servers.ts")).deadServer(),
   ingress: async () => (await import("./ingress.ts")).ingress(),
   services: async () => (await import("./services.ts")).services(),
-  "services-pages": async () => (await import("./services-pages.ts")).servicesPages(),
+  "services-pages": async () => (await import("./services-pages.ts")).servicesPages(flags),
   commands: async () => (await import("./commands.ts")).commands(flags),
 };
 
