@@ -144,7 +144,7 @@ describe("Release Nodes", () => {
     const reasons = nodes.map(async (each) => (await scenario.record(each))?.finished?.why);
     expect(await Promise.all(reasons)).toEqual([
       "an operator has released the node",
-      "an operator has released the node, which was not cordoned",
+      "an operator has released the node, which was already eligible",
     ]);
   });
 
