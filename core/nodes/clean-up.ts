@@ -10,6 +10,7 @@ import { secondsBetween } from "../contracts/util/time.ts";
 import { type Again, again, type Finish, finish, next } from "../engine/engine.ts";
 import { findInstanceNodes, nodeName, withoutShared } from "./node.ts";
 import { attempt, type Pass, type Step, type StepResult } from "./pass.ts";
+import { isNeededForDiskCopy } from "./purge.ts";
 import type { Outcome } from "./record.ts";
 import { noteCleanedUp, noteGone, notePurged, noteSmokeRun } from "./state.ts";
 
@@ -310,6 +311,12 @@ const purgeNodes: Step = {
     for (const node of await nodesOf(pass)) {
       if (!isDownOrDisconnected(node) && !(await isDead(pass, node))) {
         return again(5, "the instance is gone, but Nomad has not noticed yet");
+      }
+      if (await isNeededForDiskCopy(pass, node.id)) {
+        return again(
+          10,
+          "the replacement of an allocation with a migrating disk has not started yet",
+        );
       }
       await pass.act(`purged Nomad node ${node.name} (${node.id})`, () => {
         notePurged(pass, node.id);

@@ -5,6 +5,7 @@ import { admitNode } from "../../core/nodes/cordons.ts";
 import { readLocalDataLoss } from "../../core/nodes/local-data.ts";
 import { readAllocations } from "../../core/nodes/node.ts";
 import { PERSIST_BEFORE_ACTING } from "../../core/nodes/pass.ts";
+import { isNeededForDiskCopy } from "../../core/nodes/purge.ts";
 import type { HealStep } from "./state.ts";
 import { forgetPurge, planPurge } from "./state.ts";
 
@@ -26,6 +27,7 @@ export const failOver: HealStep = {
     const { kind, items } = await readLocalDataLoss(pass);
     if (kind === "unreadable" || items.some(({ state }) => state === "in-use")) return next;
     if ((await readAllocations(pass, node.id)).some(waitsForItsNode)) return next;
+    if (await isNeededForDiskCopy(pass, node.id)) return next;
     if (pass.mode === "act" && pass.healing.purgedNodeId !== node.id) {
       planPurge(pass, node);
       return again(0, PERSIST_BEFORE_ACTING);

@@ -41,3 +41,18 @@ it.each([
   ]);
   expect(world.node()).toMatchObject({ status: "ready", eligible: true });
 });
+
+it("the instance joins again, and its former node stays for a migrating disk's replacement", async () => {
+  const world = await Launches.atWork({ group: { instances: 2 } });
+  const { nomad } = world.cluster;
+  const failing = { restarts: { attempts: 0 }, reschedule: { delaySeconds: 1_200 } };
+  nomad.registerJob({ id: "search", count: 2, disk: { sticky: true, migrate: true }, ...failing });
+  await world.clock.advance(60);
+  const former = world.node();
+  nomad.failAllocation(nomad.serving("search").find(({ nodeId }) => nodeId === former.id));
+  await beginReplacement(world);
+  await world.clock.advance(300);
+  expect(world.lifecycleState()).toBe("InService");
+  await world.clock.advance(1_200);
+  expect(nomad.serving("search")).toHaveLength(2);
+});

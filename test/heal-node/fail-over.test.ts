@@ -120,3 +120,26 @@ it.each([
   ).toEqual([]);
   expect(nomad.serving("db").map((each) => each.id)).toEqual([id]);
 });
+
+// Drover gives Prometheus's data up. But on the pinned Nomad, its replacement could not start after a purge.
+it("leaves the node of the platform's Prometheus to Nomad, which then replaces it", async () => {
+  const world = new HealWorld({ instances: 3 });
+  const { nomad } = world.cluster;
+  nomad.registerJob({
+    id: "prometheus",
+    namespace: "platform",
+    disk: { sticky: true, migrate: true },
+  });
+  await world.clock.advance(60);
+  const [{ nodeId }] = nomad.serving("prometheus", "platform");
+  const holder = world.instances.find((each) => world.node(each).id === nodeId);
+  lose("nomad", "consul")(world, holder);
+  nomad.changeLeader();
+  await world.clock.advance(60);
+  world.hint(holder);
+  await world.clock.advance(360);
+  const elsewhere = nomad
+    .serving("prometheus", "platform")
+    .filter((each) => each.nodeId !== nodeId);
+  expect(elsewhere).toHaveLength(1);
+});

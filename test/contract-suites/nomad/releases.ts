@@ -6,7 +6,7 @@ import { PROBE_NAMESPACE } from "../../../core/contracts/probe.ts";
 import { compareVersions } from "../../../core/contracts/versions.ts";
 import { findBatches } from "../../../views/job-batches.ts";
 import { allocationsOf, type Cluster, type OwnAgents, operator } from "./clusters.ts";
-import { clientOf, jobBody, jobsIn } from "./jobs.ts";
+import { clientOf, jobBody, jobsIn, MIGRATING, runOn } from "./jobs.ts";
 
 const QUEUED = "queued";
 
@@ -144,6 +144,25 @@ export function releasesContract(
       await until(async () => (await job.stopped()).length === 1);
       expect(await allocationsOf(nomad(), other, "contract-large")).toEqual([]);
       expect(await job.copies()).toMatchObject([{ nodeId: node.id }]);
+    });
+
+    const afterPurge = isAtLeast("2.0.1") ? "pending" : "running";
+    // It kills both clients, so it comes last.
+    test(`a migrating disk's replacement is running if the old node is down, and ${afterPurge} if it is purged`, async () => {
+      const ids = ["contract-purged", "contract-down"];
+      for (const [index, id] of ids.entries()) {
+        jobOf({ id });
+        await runOn(cluster, cluster.nodes[index], [{ id, group: MIGRATING }]);
+      }
+      const target = await cluster.addNodeTo("default");
+      const statusOf = async (id: string) =>
+        (await allocationsOf(nomad(), target, id))[0]?.clientStatus;
+      await Promise.all([0, 1].map(cluster.killClient));
+      await nomad().setEligibility(cluster.nodes[1].id, false);
+      await nomad().purge(cluster.nodes[0].id);
+      await until(async () => (await statusOf("contract-down")) === "running");
+      await settle();
+      expect(await statusOf("contract-purged")).toBe(afterPurge);
     });
   });
 }

@@ -29,7 +29,9 @@ export function lostZone() {
     async () => {
       const { Servers } = await api("nomad", "operator/raft/configuration");
       leader = Servers.find(({ Leader }) => Leader).Node.replace(".global", "");
-      powerless = (await allocationOf("prometheus")).NodeName;
+      // Drover leaves the node of Prometheus to Nomad, because of its migrating disk.
+      const { NodeName } = await allocationOf("prometheus");
+      [powerless] = (await inService()).filter((id) => id !== NodeName);
       await Promise.all([leader, powerless].map(cutPower));
       await until(async () => {
         const checks = await api("consul", `health/node/${powerless}`);
