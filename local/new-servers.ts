@@ -45,6 +45,8 @@ export class NewModels {
   readonly restored: Product[] = [];
   /** The addresses of the Consul clients that answer, and whether the servers have joined one while they were empty. */
   readonly gossip = { clients: new Set<string>(), isJoined: false };
+  /** So many of the next joins reach a Consul follower that has not applied the bootstrap yet. */
+  joinsAtLateFollower = 0;
   /** The addresses of Vault followers that do not run. */
   readonly stoppedVaults = new Set<string>();
   /** The addresses of Vault servers that have joined and are unsealed, and that autopilot has not promoted yet. */
@@ -113,6 +115,11 @@ export class NewModels {
     }[product];
     const { path, headers, body = "{}" } = request;
     if (path.startsWith("/v1/agent/join/")) {
+      if (this.joinsAtLateFollower-- > 0)
+        return answer(
+          403,
+          "ACL system must be bootstrapped before making any requests that require authorization: ACL not found",
+        );
       if (!this.gossip.clients.has(basename(path)))
         return answer(500, "Failed to join: i/o timeout");
       this.gossip.isJoined = !this.restored.includes("consul");

@@ -50,11 +50,15 @@ export async function restoreAcls(
   const token = (await ports.secrets.read(names.restoreTokens))?.[product];
   if (!token)
     return pass.stop(`secret ${names.restoreTokens} needs a UUID in its field ${product}`);
-  const isEmpty = (await servers.knows(token)) || (await servers.bootstrap(token));
-  if (!isEmpty) return pass.stop(wrongToken);
+  const wasKnown = await servers.knows(token);
+  if (!wasKnown && !(await servers.bootstrap(token))) return pass.stop(wrongToken);
   if (product === "consul") {
     await pass.sawNewServers();
-    await pass.save({ hasJoinedClients: await joinClients(token, pass) });
+    const join = await joinClients(token, pass);
+    // The join is not forwarded to the leader, and a follower denies it until it has applied the bootstrap.
+    if (join === "denied" && !wasKnown)
+      return again(NEXT_MINUTE, "a new Consul server does not know the temporary token yet");
+    await pass.save({ hasJoinedClients: join === "done" });
   }
   await restore(snapshot, (file) => servers.restore(token, file), pass);
   return next;
@@ -65,15 +69,18 @@ export async function restoreAcls(
  * the clients and their services, and the clients' Consul agents would need a restart, during which their checks fail.
  * The restore continues even if the join fails.
  */
-async function joinClients(token: string, { ports }: Start): Promise<boolean> {
+async function joinClients(token: string, { ports }: Start): Promise<"done" | "denied" | "failed"> {
   try {
     const clients = await ports.someClients();
     await Promise.any(clients.map((address) => ports.consul.join(token, address)));
-    return true;
+    return "done";
   } catch (error) {
     const all: unknown[] = error instanceof AggregateError ? error.errors : [error];
-    if (all.every((each) => each instanceof PortError)) return false;
-    throw all.find((each) => !(each instanceof PortError));
+    if (!all.every((each) => each instanceof PortError))
+      throw all.find((each) => !(each instanceof PortError));
+    return all.some(({ system, kind }) => system === "consul" && kind === "denied")
+      ? "denied"
+      : "failed";
   }
 }
 

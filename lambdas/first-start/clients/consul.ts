@@ -49,7 +49,7 @@ export function createConsulServers(options: ConsulServersOptions): ConsulServer
     async join(token, address) {
       const path = `/v1/agent/join/${address}`;
       if (await as(token).send({ method: "PUT", path })) return;
-      throw new PortError("consul", "invalid", `PUT ${path}: the server has no such API endpoint`);
+      throw new PortError("consul", "denied", `PUT ${path}: the server does not know the token`);
     },
     async parts() {
       const policyWithToken = (Name: string, file: string, token: string | undefined) => [
