@@ -64,7 +64,7 @@ export function cleanUp(
       }
       const [first] = waits.sort((a, b) => a.afterSeconds - b.afterSeconds);
       if (!first) return end;
-      const seconds = secondsBetween(pass.record.progress.goneAt ?? pass.now, pass.now);
+      const seconds = secondsGone(pass);
       if (seconds <= REMOVAL_SECONDS) return first;
       pass.ports.metrics.count(METRICS.leftBehind);
       if (isOutage && seconds <= OUTAGE_SECONDS) return first;
@@ -72,6 +72,10 @@ export function cleanUp(
       return finish(end.outcome, `${end.why}; ${left}`);
     },
   };
+}
+
+function secondsGone({ record, now }: Pass): number {
+  return secondsBetween(record.progress.goneAt ?? now, now);
 }
 
 /** Waits until EC2 has terminated the instance, or stopped it for the warm pool. */
@@ -144,14 +148,13 @@ const FAILS_WITHIN_SECONDS = 180;
 
 async function deregister(pass: Pass, consul: Consul, node: ConsulNode): Promise<StepResult> {
   const { name, meta } = node;
-  const { record, now } = pass;
+  const { record } = pass;
   const serf = (await consul.checks(name)).find(({ id }) => id === SERF_HEALTH);
   const alive = serf?.status === "passing";
   const isIdentified = name === record.nodeId || meta.instance_id || record.consulNode;
   if (alive && !isIdentified) {
     const why = `Consul's node ${name} is alive, and may be another host with the same name`;
-    const goneSeconds = secondsBetween(record.progress.goneAt ?? now, now);
-    if (goneSeconds < FAILS_WITHIN_SECONDS) return again(15, why);
+    if (secondsGone(pass) < FAILS_WITHIN_SECONDS) return again(15, why);
     pass.saw(`${why}: it is not removed`);
     return next;
   }
@@ -301,6 +304,12 @@ export const removeProbe: Step = {
 };
 
 /**
+ * How long the clean-up waits for a migrating disk's replacement: longer than a new leader needs to mark the node down. The
+ * operation holds its slot meanwhile, so a node that is needed for longer is left to the sweep.
+ */
+const DISK_COPY_SECONDS = 600;
+
+/**
  * Purges the instance's Nomad nodes once their heartbeats have stopped, since a live agent would re-register. Nomad then
  * replaces the allocations of a `disconnected` node immediately.
  */
@@ -313,10 +322,10 @@ const purgeNodes: Step = {
         return again(5, "the instance is gone, but Nomad has not noticed yet");
       }
       if (await isNeededForDiskCopy(pass, node.id)) {
-        return again(
-          10,
-          "the replacement of an allocation with a migrating disk has not started yet",
-        );
+        const why = "the replacement of an allocation with a migrating disk has not started yet";
+        if (secondsGone(pass) < DISK_COPY_SECONDS) return again(10, why);
+        pass.saw(`${why}: Nomad node ${node.name} (${node.id}) is not purged`);
+        continue;
       }
       await pass.act(`purged Nomad node ${node.name} (${node.id})`, () => {
         notePurged(pass, node.id);
@@ -331,14 +340,13 @@ const purgeNodes: Step = {
 const HEARTBEAT_SECONDS = 30;
 
 /** Whether the instance has been gone for `HEARTBEAT_SECONDS`, and no agent, on any machine, responds for its Nomad node. */
-async function isDead({ record, now, ports }: Pass, { id }: NomadNode): Promise<boolean> {
-  const isPastHeartbeat = secondsBetween(record.progress.goneAt ?? now, now) >= HEARTBEAT_SECONDS;
-  return isPastHeartbeat && !(await ports.nomad.disk(id));
+async function isDead(pass: Pass, { id }: NomadNode): Promise<boolean> {
+  return secondsGone(pass) >= HEARTBEAT_SECONDS && !(await pass.ports.nomad.disk(id));
 }
 
 /**
- * Deletes the tasks' Consul tokens, since only a live Nomad client logs its tasks out of Consul. A client that Nomad still
- * knows is skipped: its tasks may need their tokens again.
+ * Deletes the tasks' Consul tokens, since only a live Nomad client logs its tasks out of Consul. A client that Nomad has
+ * not given up is skipped: its tasks may need their tokens again.
  */
 const revokeTaskTokens: Step = {
   name: "revoke the tasks' Consul tokens",
@@ -349,7 +357,9 @@ const revokeTaskTokens: Step = {
     const { nomadNodeId, progress } = pass.record;
     const gone: string[] = [];
     for (const id of new Set([nomadNodeId, ...(progress.purgedNodeIds ?? [])])) {
-      if (id && !(await nomad.node(id))) gone.push(id);
+      if (!id) continue;
+      const node = await nomad.node(id);
+      if (!node || node.status === "down") gone.push(id);
     }
     if (gone.length > 0) {
       await pass.act("revoked the Consul tokens of its tasks", () => consul.revokeTaskTokens(gone));

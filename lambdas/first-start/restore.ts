@@ -67,7 +67,7 @@ export async function restoreAcls(
 /**
  * Joins the new servers to the clients' gossip pool before the restore. Otherwise the restored Consul would deregister
  * the clients and their services, and the clients' Consul agents would need a restart, during which their checks fail.
- * The restore continues even if the join fails.
+ * A denied join is retried once. After any other failure the restore continues.
  */
 async function joinClients(token: string, { ports }: Start): Promise<"done" | "denied" | "failed"> {
   try {

@@ -320,6 +320,7 @@ export function surveyContract(cluster: () => Cluster): void {
           address: expect.stringMatching(/^[\d.]+:\d+$/),
           healthy: true,
           voter: true,
+          version: expect.stringMatching(/^\d+\.\d+\.\d+/),
         });
         expect(server.term).toBeGreaterThan(1);
       }
