@@ -64,7 +64,8 @@ export function cleanUp(
       }
       const [first] = waits.sort((a, b) => a.afterSeconds - b.afterSeconds);
       if (!first) return end;
-      const seconds = secondsGone(pass);
+      // A repeated clean-up gets the whole time again.
+      const seconds = Math.min(secondsGone(pass), secondsBetween(pass.record.createdAt, pass.now));
       if (seconds <= REMOVAL_SECONDS) return first;
       pass.ports.metrics.count(METRICS.leftBehind);
       if (isOutage && seconds <= OUTAGE_SECONDS) return first;

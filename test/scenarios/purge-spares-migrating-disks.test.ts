@@ -94,6 +94,24 @@ it("a node that stays for hours blocks no drain, raises no alarm and keeps no to
   expect(nomad.serving("search")).toHaveLength(1);
 });
 
+it("data that has ended with a node that stays is reported once", async () => {
+  const { world, nomad, clock, ec2, allocation, host } = await running(DELAYED);
+  nomad.registerJob({
+    id: "notes",
+    dockerVolumes: ["/srv/notes:/data"],
+    onlyNodeId: allocation.nodeId,
+  });
+  await clock.advance(120);
+  nomad.failAllocation(allocation);
+  await clock.advance(5);
+  nomad.stopJob("search");
+  ec2.terminate(host);
+  const outcomes = () => world.history(host).filter((line) => line.startsWith("finished"));
+  await clock.until(() => outcomes().some((line) => line.includes("instance-gone")), 20 * 60);
+  expect(nomad.node(allocation.nodeId).status).toBe("down");
+  expect(outcomes().filter((line) => line.includes("notes"))).toHaveLength(1);
+});
+
 it("the old node stays while the replacement is pending, since its client may not have looked it up yet", async () => {
   const { world, nomad, clock, ec2, allocation, host, expectRepaired } = await running({
     id: "search",
