@@ -245,6 +245,17 @@ export class Pools {
   }
 
   /**
+   * A dry run reads Nomad in one invocation, which can time out while the other pools start. Then it is asked for once more.
+   * @returns its journal.
+   */
+  async dryRun(runbook: string, detail: Readonly<Record<string, unknown>>) {
+    const run = async () =>
+      (await this.ended(this.ask(runbook, { ...detail, dryRun: true }))).journal;
+    const journal = await run();
+    return journal.includes("Drover ran out of time") ? run() : journal;
+  }
+
+  /**
    * Makes the instances of a pool with `patching` a month old, and waits for the end of the roll that Drover begins. Its
    * first replacement has to stay healthy for 10 s. No setting shortens those 15 minutes, so this edits the run.
    */

@@ -147,8 +147,7 @@ inPool(
   async (run, instances) => {
     const job = await run("host-volume-replicas");
     const roll = { group: "volumes", instances: "all" };
-    const dryRun = await pools.ended(pools.ask("Roll Group", { ...roll, dryRun: true }));
-    expect(dryRun.journal).toMatch(/host-volume-replicas.*volume data/);
+    expect(await pools.dryRun("Roll Group", roll)).toMatch(/host-volume-replicas.*volume data/);
     const { outcome, journal } = await pools.ended(pools.ask("Roll Group", roll));
     expect(outcome).not.toBe("done");
     expect(journal).toContain("host-volume-replicas");
@@ -168,8 +167,8 @@ inPool("canary", "a failing canary does not stand in for the only copy", async (
 
 inPool("full", "a node of a full pool keeps its work", async (run, [first = ""]) => {
   const job = await run("no-room");
-  const dryRun = await pools.ended(pools.ask("Drain Nodes", { nodes: [first], dryRun: true }));
-  expect(dryRun.journal).toMatch(/no-room.* has no capacity on other nodes for 2 allocations/);
+  const journal = await pools.dryRun("Drain Nodes", { nodes: [first] });
+  expect(journal).toMatch(/no-room.* has no capacity on other nodes for 2 allocations/);
   await expectHeldOff(first, /no-room/);
   expect(await job.allocations()).toMatchObject(Array(6).fill({ ClientStatus: "running" }));
 });
