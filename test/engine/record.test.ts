@@ -176,6 +176,26 @@ it("EC2's last state change does not reopen the record of an instance that is go
   expect(merged("drain-client", { ...DRAINING, finished }, last).intents).toEqual([last]);
 });
 
+describe("the sweep's report of an instance that was found to be gone before", () => {
+  const endOfNext = (flow: FlowName, outcome: "drained" | "warmed") => {
+    const finished = { outcome, why: "", at: at(30) };
+    const before = { ...begun(flow, "terminate-hook"), finished, progress: { goneAt: at(29) } };
+    return merged(flow, before, intent("gone", 60)).progress.goneAt;
+  };
+
+  it("keeps the time of a client's end", () => {
+    expect(endOfNext("drain-client", "drained")).toEqual(at(29));
+  });
+
+  it("does not take the way into a warm pool for the end, since the instance kept its disks", () => {
+    expect(endOfNext("drain-client", "warmed")).toBeUndefined();
+  });
+
+  it("does not keep it for a server, whose clean-up has to wait for the raft peer's removal again", () => {
+    expect(endOfNext("drain-server", "drained")).toBeUndefined();
+  });
+});
+
 describe("an intent for a different flow than the record's", () => {
   it("a termination ends a join, and the record keeps the Nomad node id and the smoke job", () => {
     const join = { smokeRun: "smoke/drover-1" };

@@ -81,7 +81,7 @@ export function disruptions() {
 
       await run("drover", "run", "replace-nodes", other, "--reason", "patching");
       await awaitEnd(other);
-      await awaitHistory(other, /still running long after its kill timeout: chatty\n/);
+      await awaitHistory(other, /still running long after its kill timeout: chatty[;\n]/);
       await until(async () => {
         expect((await runningAllocations()).filter(isOf("chatty"))).toMatchObject([
           { NodeName: expect.not.stringContaining(other) },
