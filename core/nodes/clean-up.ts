@@ -64,8 +64,7 @@ export function cleanUp(
       }
       const [first] = waits.sort((a, b) => a.afterSeconds - b.afterSeconds);
       if (!first) return end;
-      // A repeated clean-up gets the whole time again.
-      const seconds = Math.min(secondsGone(pass), secondsBetween(pass.record.createdAt, pass.now));
+      const seconds = secondsGone(pass);
       if (seconds <= REMOVAL_SECONDS) return first;
       pass.ports.metrics.count(METRICS.leftBehind);
       if (isOutage && seconds <= OUTAGE_SECONDS) return first;
@@ -324,7 +323,9 @@ const purgeNodes: Step = {
       }
       if (await isNeededForDiskCopy(pass, node.id)) {
         const why = "the replacement of an allocation with a migrating disk has not started yet";
-        if (secondsGone(pass) < DISK_COPY_SECONDS) return again(10, why);
+        // The time counts from the instance's end, so a repeated clean-up does not wait again.
+        const { goneAt = pass.now, lossRecordedAt: endedAt = goneAt } = pass.record.progress;
+        if (secondsBetween(endedAt, pass.now) < DISK_COPY_SECONDS) return again(10, why);
         pass.saw(`${why}: Nomad node ${node.name} (${node.id}) is not purged`);
         continue;
       }

@@ -176,23 +176,18 @@ it("EC2's last state change does not reopen the record of an instance that is go
   expect(merged("drain-client", { ...DRAINING, finished }, last).intents).toEqual([last]);
 });
 
-describe("the sweep's report of an instance that was found to be gone before", () => {
-  const endOfNext = (flow: FlowName, outcome: "drained" | "warmed") => {
-    const finished = { outcome, why: "", at: at(30) };
-    const before = { ...begun(flow, "terminate-hook"), finished, progress: { goneAt: at(29) } };
-    return merged(flow, before, intent("gone", 60)).progress.goneAt;
-  };
+describe("the operation after one that has found the instance gone", () => {
+  const finished = { outcome: "instance-gone" as const, why: "", at: at(30) };
+  const progress = { lossRecordedAt: at(28), goneAt: at(29) };
+  const progressAfter = (reason: Intent["reason"]) =>
+    merged("drain-client", { ...DRAINING, finished, progress }, intent(reason, 60)).progress;
 
-  it("keeps the time of a client's end", () => {
-    expect(endOfNext("drain-client", "drained")).toEqual(at(29));
+  it("knows that the lost data is recorded, but has to establish the end itself", () => {
+    expect(progressAfter("gone")).toEqual({ lossRecordedAt: at(28) });
   });
 
-  it("does not take the way into a warm pool for the end, since the instance kept its disks", () => {
-    expect(endOfNext("drain-client", "warmed")).toBeUndefined();
-  });
-
-  it("does not keep it for a server, whose clean-up has to wait for the raft peer's removal again", () => {
-    expect(endOfNext("drain-server", "drained")).toBeUndefined();
+  it("records the lost data anew if the instance turns out to have lived on", () => {
+    expect(progressAfter("terminate-hook")).toEqual({});
   });
 });
 

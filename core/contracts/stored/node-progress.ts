@@ -358,6 +358,8 @@ export const ProgressItem = z.object({
   consulRevokedAt: Instant.optional(),
   /** The Nomad nodes that the clean-up has purged. These ids identify the Consul tokens of their tasks. */
   purgedNodeIds: z.array(NomadNodeId).readonly().optional(),
+  /** When Drover recorded which data, if any, has ended with the instance. */
+  lossRecordedAt: Instant.optional(),
   /** When the machine was found to be gone. The clean-up follows. */
   goneAt: Instant.optional(),
   /** When the node's Vault credentials were revoked and its parameters deleted. */
