@@ -148,7 +148,7 @@ export function releasesContract(
 
     const afterPurge = isAtLeast("2.0.1") ? "pending" : "running";
     // It kills both clients, so it comes last.
-    test(`a migrating disk's replacement is running if the old node is down, and ${afterPurge} if it is purged`, async () => {
+    test(`a migrating disk's replacement is running if the old node is down, and ${afterPurge} while it is purged`, async () => {
       const ids = ["contract-purged", "contract-down"];
       for (const [index, id] of ids.entries()) {
         jobOf({ id });
@@ -163,6 +163,10 @@ export function releasesContract(
       await until(async () => (await statusOf("contract-down")) === "running");
       await settle();
       expect(await statusOf("contract-purged")).toBe(afterPurge);
+
+      // The client repeats the look-up of the old node after at most a minute.
+      await cluster.restartAgent(cluster.nodes[0]);
+      await cluster.until(async () => (await statusOf("contract-purged")) === "running", 90);
     });
   });
 }
