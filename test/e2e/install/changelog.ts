@@ -9,6 +9,7 @@ import { ACCOUNT } from "../machinery/processes.ts";
 import { markSoftwareCopied } from "./deployments.ts";
 import { createCluster, defaultsOf, editFile, startOwnCluster } from "./first-deployment.ts";
 import { definitionsOf, readResources } from "./stateful-resources.ts";
+import { sweepAs } from "./stored-items.ts";
 import { USER_PATH as PATH } from "./tarball.ts";
 import { openAccount } from "./trial.ts";
 import { deployOver, inProject } from "./two-releases.ts";
@@ -83,9 +84,14 @@ export function itFollowsTheChangelog(root: string, releases: () => object[]): v
     });
     const [confirmation] = /--confirm \S+rules/.exec(await last.drover("deploy --yes", [1]));
     await last.drover(`deploy --yes ${confirmation}`);
-    const before = definitionsOf(await readResources());
+    const resources = await readResources();
+    const before = definitionsOf(resources);
+    const table = resources.find(({ Type }) => Type === "AWS::DynamoDB::Table").physicalId;
 
+    // A plan takes the deployed release from the last sweep.
+    await sweepAs(last, table);
     await deployOver(last, current);
+    await sweepAs(current, table);
     const listed = await current.drover("services");
     expect(listed).toContain("web");
     expect(listed).not.toMatch(blocked);
