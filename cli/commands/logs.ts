@@ -50,7 +50,8 @@ export function logsCommand(): Command {
       "after",
       `
 With platform.logs the lines come from CloudWatch or S3. Otherwise Nomad is asked for the end of each task's logs,
-at NOMAD_ADDR and with a token that has read-logs. Those lines have no times, so --since selects allocations.
+at NOMAD_ADDR and with a token that has read-job and read-logs. Those lines have no times, so --since selects
+allocations.
 
 Example:
   drover logs hello --since 10m --follow`,

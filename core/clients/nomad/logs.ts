@@ -10,7 +10,10 @@ export interface LogRef {
   readonly stream: "stdout" | "stderr";
 }
 
-/** The lines in the last bytes of a log. If the log is longer, the first line begins with `CUT_OFF`. Needs `read-logs`. */
+/**
+ * The lines in the last bytes of a log. If the log is longer, the first line begins with `CUT_OFF`.
+ * Needs `read-logs` and `read-job`.
+ */
 export async function tailOf(http: ApiHttp, log: LogRef, bytes: number): Promise<string[]> {
   const text = await readTail(http, log, bytes);
   const lines: string[] = [];
@@ -77,17 +80,18 @@ function callFor(log: LogRef, bytes: number, flag: "plain" | "follow") {
   return { method: "GET", path: `/v1/client/fs/logs/${allocation}`, query } as const;
 }
 
-const SLOW_MILLISECONDS = 1_000;
-
 /**
- * When a server gives up its connection to a hung client, it ends the waiting requests like those for an empty log. So an empty
- * answer that was slow is asked for again, and Nomad then names the error.
+ * When a server gives up its connection to a hung client, it ends the waiting requests like those
+ * for an empty log. So a log counts as empty only if its client then answers a request that is no
+ * stream, whose errors Nomad passes on.
  */
 async function readTail(http: ApiHttp, log: LogRef, bytes: number): Promise<string> {
-  const read = async () => (await http.send(callFor(log, bytes, "plain")))?.body ?? "";
-  const startedAt = performance.now();
-  const text = await read();
-  return text === "" && performance.now() - startedAt > SLOW_MILLISECONDS ? read() : text;
+  const text = (await http.send(callFor(log, bytes, "plain")))?.body ?? "";
+  if (text === "") {
+    const path = `/v1/client/allocation/${log.allocation}/checks`;
+    await http.send({ method: "GET", path, query: { namespace: log.namespace } });
+  }
+  return text;
 }
 
 /** Stands before what is left of a line. That line is kept, since it may be a long stack trace that fills most of the tail. */
