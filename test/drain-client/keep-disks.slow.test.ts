@@ -45,7 +45,7 @@ it("in the mode observe, a scale-in tags nothing", async () => {
   expect(world.cluster.aws.ec2.volumes.of(world.first)).toEqual([]);
 });
 
-it("an instance that goes into the warm pool is not said to be in Recycle Bin", async () => {
+it("an instance that goes into the warm pool is not said to be in Recycle Bin, and no loss is recorded", async () => {
   const world = await Services.atWork({ policies }, NOTES);
   const { autoScaling } = world.cluster.aws;
   const { name, desiredCapacity, members } = autoScaling.groups()[0];
@@ -55,6 +55,10 @@ it("an instance that goes into the warm pool is not said to be in Recycle Bin", 
   autoScaling.putWarmPool(name, { state: "Stopped", maxPreparedCapacity, reuseOnScaleIn: true });
   autoScaling.setDesiredCapacity(name, desiredCapacity - 1);
   await world.finished();
-  const { outcome, why } = (await world.record()).finished;
-  expect([outcome, why]).toEqual(["warmed", expect.not.stringContaining("Recycle Bin")]);
+  const { finished, progress } = await world.record();
+  expect(finished).toMatchObject({
+    outcome: "warmed",
+    why: expect.not.stringContaining("Recycle Bin"),
+  });
+  expect(progress.lossRecordedAt).toBeUndefined();
 });
