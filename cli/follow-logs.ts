@@ -29,8 +29,10 @@ interface Followed {
   /** When the stream was requested or last had data. Infinite while the log's tail is read, which has its own timeout. */
   heardAt: number;
   hasDelivered: boolean;
-  /** Its last stream has ended unasked, and the user knows. */
+  /** Its last stream has ended. The stream of a node that is lost ends without an error. */
   isBroken: boolean;
+  /** An error was reported since its last frame. */
+  isReported: boolean;
   /** Its allocation has ended. */
   isOver: boolean;
 }
@@ -51,7 +53,7 @@ export async function followLogs(http: ApiHttp, options: Options): Promise<void>
     const onFrame = (): void => {
       if (state.isBroken && state.hasDelivered)
         printError(`${titleOf(log)}: connected again. Lines may be missing: see drover logs`);
-      Object.assign(state, { hasDelivered: true, isBroken: false });
+      Object.assign(state, { hasDelivered: true, isBroken: false, isReported: false });
     };
     const onActivity = (): void => {
       state.heardAt = Date.now();
@@ -63,8 +65,10 @@ export async function followLogs(http: ApiHttp, options: Options): Promise<void>
       else (await tailOf(http, log, TAIL_BYTES)).forEach(onLine);
     });
     state.stream = undefined;
-    if (result.kind === "failed" && isFollowing && !state.isBroken) report(log, result.error);
     state.isBroken = true;
+    if (result.kind !== "failed" || !isFollowing || state.isReported) return;
+    state.isReported = true;
+    report(log, result.error);
   }
 
   /** @returns how many logs have to wait for a connection. */
@@ -106,7 +110,13 @@ export async function followLogs(http: ApiHttp, options: Options): Promise<void>
   }
 }
 
-const NEW: Followed = { heardAt: 0, hasDelivered: false, isBroken: false, isOver: false };
+const NEW: Followed = {
+  heardAt: 0,
+  hasDelivered: false,
+  isBroken: false,
+  isReported: false,
+  isOver: false,
+};
 
 function keyOf({ allocation, task, stream }: TaskLog): string {
   return `${allocation} ${stream} ${task}`;

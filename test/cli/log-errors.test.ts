@@ -9,7 +9,7 @@ it.each([
   "session shutdown",
   "connection write timeout",
   "session open: session shutdown",
-  "set mode: session shutdown",
+  "rpc error: set mode: session shutdown",
   "EOF",
 ])("a request for logs that fails with %s names the node", (text) => {
   expect(explained(text)).toMatch(/^its node does not answer/);

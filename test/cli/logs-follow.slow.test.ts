@@ -57,4 +57,18 @@ outsideGate(() => {
     restart();
     await expect.poll(count("started")).toBe(3);
   });
+
+  it("says once that a log is unread whose stream Nomad has ended without an error", async () => {
+    const { printed, count } = await start({ id: "lost", logs: { stderr: ["started"] } });
+    await expect.poll(count("started")).toBe(1);
+    onTestFinished(() => {
+      relay.failing = undefined;
+    });
+    relay.failing = /fs\/logs.*type=stderr/;
+    const before = relay.paths.length;
+    for (const response of relay.open) if (relay.failing.test(response.req.url)) response.end();
+    const tries = () => relay.paths.slice(before).filter((path) => relay.failing.test(path));
+    await expect.poll(() => tries().length).toBeGreaterThan(2);
+    expect(printed.stderr.match(/stderr: .*internal error/g)).toHaveLength(1);
+  });
 });

@@ -1,5 +1,5 @@
 import { spawn } from "node:child_process";
-import { request as forward } from "node:http";
+import { request as forward, type ServerResponse } from "node:http";
 import { join } from "node:path";
 import { serveFace } from "../../local/server-model.ts";
 import { describeNodes } from "../../views/node-states.ts";
@@ -32,7 +32,7 @@ export async function startRelay(address: string, idleSeconds = 60) {
     /** Requests for these paths get a 500. */
     failing: undefined as RegExp | undefined,
     /** The responses that have not ended. */
-    open: new Set<{ destroy(): void }>(),
+    open: new Set<ServerResponse>(),
   };
   const served = await serveFace((request, response) => {
     const { method, headers, url = "" } = request;
@@ -43,6 +43,7 @@ export async function startRelay(address: string, idleSeconds = 60) {
       answer.on("error", () => response.destroy()).pipe(response);
     });
     passed.on("error", () => response.destroy());
+    response.on("error", () => passed.destroy());
     relay.open.add(response);
     response.setTimeout(idleSeconds * 1_000, () => response.destroy());
     response.once("close", () => {

@@ -81,17 +81,18 @@ function callFor(log: LogRef, bytes: number, flag: "plain" | "follow") {
 }
 
 /**
- * When a server gives up its connection to a hung client, it ends the waiting requests like those
- * for an empty log. So a log counts as empty only if its client then answers a request that is no
+ * When a server gives up a connection to a client, it ends the waiting requests like those for an
+ * empty log. So an empty log is read again, once its client has answered a request that is no
  * stream, whose errors Nomad passes on.
  */
 async function readTail(http: ApiHttp, log: LogRef, bytes: number): Promise<string> {
-  const text = (await http.send(callFor(log, bytes, "plain")))?.body ?? "";
-  if (text === "") {
-    const path = `/v1/client/allocation/${log.allocation}/checks`;
-    await http.send({ method: "GET", path, query: { namespace: log.namespace } });
-  }
-  return text;
+  const read = async (): Promise<string> =>
+    (await http.send(callFor(log, bytes, "plain")))?.body ?? "";
+  const text = await read();
+  if (text !== "") return text;
+  const path = `/v1/client/allocation/${log.allocation}/checks`;
+  await http.send({ method: "GET", path, query: { namespace: log.namespace } });
+  return read();
 }
 
 /** Stands before what is left of a line. That line is kept, since it may be a long stack trace that fills most of the tail. */

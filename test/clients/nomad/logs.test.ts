@@ -31,6 +31,14 @@ test("a log is empty if its client answers", async () => {
   expect(await tailOf(await withEmptyStream(200, "{}"), LOG, 100)).toEqual([]);
 });
 
+test("a log has its lines if Nomad has dropped a former connection of its client", async () => {
+  const streams = ["", "ready\n"];
+  const http = await connect(({ url }, response) =>
+    response.end(url.pathname.includes("/fs/logs/") ? streams.shift() : "{}"),
+  );
+  expect(await tailOf(http, LOG, 100)).toEqual(["ready"]);
+});
+
 test.each([
   [404, "No path to node"],
   [500, "EOF"],
