@@ -208,9 +208,11 @@ interface Stub {
   readonly DesiredStatus: string;
 }
 
-/** Ways to run jobs and look at them. `tidy` stops the jobs. */
+/** Ways to run jobs and look at them. `tidy` stops the jobs, and closes the clients. */
 export function jobsIn(cluster: () => Cluster) {
   const jobs = new Set<string>();
+  const openClients = [];
+  const closeAfterTest = (client) => void openClients.push(client);
   const nomad = () => clientOf(cluster());
   const until = (isSo: () => Promise<boolean>) => cluster().until(isSo, 60);
   const get = (path: string) => operator(cluster(), "GET", path);
@@ -249,9 +251,10 @@ export function jobsIn(cluster: () => Cluster) {
   }
 
   async function tidy(): Promise<void> {
+    await Promise.all(openClients.splice(0).map((client) => client.close()));
     await tidyUp(cluster(), [...jobs]);
     jobs.clear();
   }
 
-  return { nomad, until, get, jobOf, tidy };
+  return { nomad, until, get, jobOf, tidy, closeAfterTest };
 }

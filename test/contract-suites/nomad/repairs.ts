@@ -1,4 +1,4 @@
-import { afterEach, describe, expect, onTestFinished, test } from "vitest";
+import { afterEach, describe, expect, test } from "vitest";
 import { createSweepNomadClient } from "../../../lambdas/sweep/clients/cluster.ts";
 import { type Cluster, operator } from "./clusters.ts";
 import { rowIn } from "./deployments.ts";
@@ -10,7 +10,7 @@ const IN_AN_HOUR = { Unlimited: true, Delay: 3_600e9, DelayFunction: "constant" 
 
 /** Which request replaces a failed allocation. Drover's advice depends on it. */
 export function repairsContract(cluster: () => Cluster): void {
-  const { until, get, jobOf, tidy } = jobsIn(cluster);
+  const { until, get, jobOf, tidy, closeAfterTest } = jobsIn(cluster);
 
   async function failed(id: string, ReschedulePolicy: object) {
     const group = { RestartPolicy, ReschedulePolicy };
@@ -34,7 +34,7 @@ export function repairsContract(cluster: () => Cluster): void {
   async function sweepWith(kind: "retrying" | "everywhere") {
     const token = await cluster().createToken(kind);
     const client = createSweepNomadClient({ address: cluster().address, token: async () => token });
-    onTestFinished(client.close);
+    closeAfterTest(client);
     return client;
   }
 

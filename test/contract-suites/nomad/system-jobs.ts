@@ -8,14 +8,12 @@ const NO_DEPLOYMENT = { Update: { MaxParallel: 0 } };
 
 /** What an evaluation does to a system job whose allocation has failed. */
 export function systemJobsContract(cluster: () => Cluster): void {
-  const { nomad, until, jobOf, tidy } = jobsIn(cluster);
-  // The global `onTestFinished` fails while another part of the contract runs concurrently.
-  const openClients = [];
+  const { nomad, until, jobOf, tidy, closeAfterTest } = jobsIn(cluster);
 
   async function systemJob(id: string) {
     const token = await cluster().createToken("everywhere");
     const survey = createSweepNomadClient({ address: cluster().address, token: async () => token });
-    openClients.push(survey);
+    closeAfterTest(survey);
     const list = async (status) =>
       (await survey.systemAllocations(status)).filter(({ jobId }) => jobId === id);
     return {
@@ -34,10 +32,7 @@ export function systemJobsContract(cluster: () => Cluster): void {
   }
 
   describe("system jobs", () => {
-    afterEach(async () => {
-      await Promise.all(openClients.splice(0).map((client) => client.close()));
-      await tidy();
-    });
+    afterEach(tidy);
 
     test("failed allocations stay until any node is evaluated", async () => {
       const job = await systemJob("contract-system-fails");
