@@ -10,7 +10,7 @@ import { secondsBetween } from "../contracts/util/time.ts";
 import { type Again, again, type Finish, finish, next } from "../engine/engine.ts";
 import { findInstanceNodes, nodeName, withoutShared } from "./node.ts";
 import { attempt, type Pass, type Step, type StepResult } from "./pass.ts";
-import { isNeededForDiskCopy } from "./purge.ts";
+import { cordonBeforePurge, isNeededForDiskCopy } from "./purge.ts";
 import type { Outcome } from "./record.ts";
 import { noteCleanedUp, noteGone, notePurged, noteSmokeRun } from "./state.ts";
 
@@ -329,6 +329,8 @@ const purgeNodes: Step = {
         pass.saw(`${why}: Nomad node ${node.name} (${node.id}) is not purged`);
         continue;
       }
+      const wait = await cordonBeforePurge(pass, node);
+      if (wait) return wait;
       await pass.act(`purged Nomad node ${node.name} (${node.id})`, () => {
         notePurged(pass, node.id);
         return nomad.purge(node.id);

@@ -1,8 +1,28 @@
-import type { Allocation } from "../cluster/ports/cluster.ts";
+import type { Allocation, NomadNode } from "../cluster/ports/cluster.ts";
 import { isRunning } from "../cluster/services.ts";
 import type { NomadNodeId } from "../contracts/ids.ts";
 import { compareVersions } from "../contracts/versions.ts";
-import type { Pass } from "./pass.ts";
+import { again } from "../engine/engine.ts";
+import { cordonNode } from "./cordons.ts";
+import type { Pass, StepResult } from "./pass.ts";
+
+/** Nomad's leader checks plans against a snapshot of the nodes that is up to 500 ms old. */
+const PLAN_SECONDS = 1;
+
+/**
+ * Cordons a node that could get allocations during its purge, such as the replacements from another
+ * dead node. Nomad would never evaluate those again, and they would stay pending.
+ * @returns the wait for the plans that are under way, or undefined if the purge may follow.
+ */
+export async function cordonBeforePurge(
+  pass: Pass,
+  { id, status, eligible }: NomadNode,
+): Promise<StepResult | undefined> {
+  if (status !== "ready" || !eligible) return undefined;
+  const done = await cordonNode(pass, id, "cordoned the dead node before its purge");
+  if (done !== "done") return undefined;
+  return again(PLAN_SECONDS, "Nomad may still be placing allocations on the dead node");
+}
 
 /** From this release on, Nomad's servers deny a client the look-up of an unknown node. */
 const FIRST_DENYING_VERSION = "2.0.1";

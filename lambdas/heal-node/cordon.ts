@@ -16,12 +16,15 @@ import {
 } from "../../core/nodes/cordons.ts";
 import { readCurrentNode } from "../../core/nodes/node.ts";
 import { PERSIST_BEFORE_ACTING } from "../../core/nodes/pass.ts";
+import { cordonBeforePurge } from "../../core/nodes/purge.ts";
+import { awaitsPurge } from "./fail-over.ts";
 import type { HealPass, HealStep } from "./state.ts";
 import { dropTaskVerdict } from "./state.ts";
 
 /**
  * Cordons a node that Nomad considers healthy although its tasks fail. Nomad then places the tasks elsewhere, or the pool
  * grows for them. If an operator makes the node eligible again, Drover does not cordon it again.
+ * Also cordons a dead node whose purge is planned.
  */
 export const cordon: HealStep = {
   name: "cordon",
@@ -34,7 +37,8 @@ export const cordon: HealStep = {
       return next;
     }
     if (claim === "confirmed") return next;
-    if (!pass.verdict.cordons || !(await mayCordon(pass, node))) {
+    const isDue = awaitsPurge(pass) || (pass.verdict.cordons && (await mayCordon(pass, node)));
+    if (!isDue) {
       // An open claim records that Drover is about to cordon the node. If it stayed, an operator's later cordon would
       // count as Drover's.
       if (claim === "open") dropClaim(pass);
@@ -44,6 +48,7 @@ export const cordon: HealStep = {
       claimCordon(pass);
       return again(0, PERSIST_BEFORE_ACTING);
     }
+    if (awaitsPurge(pass)) return (await cordonBeforePurge(pass, node)) ?? next;
     const done = await cordonNode(
       pass,
       node.id,

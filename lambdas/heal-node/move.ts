@@ -17,6 +17,7 @@ import { claimOf, cordonNode, reopenClaim } from "../../core/nodes/cordons.ts";
 import { shortId } from "../../core/nodes/harm.ts";
 import type { StepResult } from "../../core/nodes/pass.ts";
 import { liftCordon } from "./cordon.ts";
+import { awaitsPurge } from "./fail-over.ts";
 import type { HealPass, HealStep } from "./state.ts";
 import { noteMove } from "./state.ts";
 
@@ -60,7 +61,7 @@ export const moveOnce: HealStep = {
   name: NAME,
   async run(pass) {
     const { node, verdict } = pass;
-    if (!node || verdict.cordons) return next;
+    if (!node || verdict.cordons || awaitsPurge(pass)) return next;
     const wait = awaitReplacement(pass, node);
     if (wait) return wait;
     const choice = mayMove(pass) ? await choose(pass, node) : undefined;

@@ -50,15 +50,69 @@ function loseCordoned(world: HealWorld, id: string) {
   lose("nomad", "consul")(world, id);
 }
 
-it.each([
+const DEATHS = [
   ["has lost its power", lose("nomad", "consul")],
   ["is terminated", (world, id) => world.cluster.aws.ec2.terminate(id)],
-])(
+];
+
+it.each(DEATHS)(
   "replaces the replicas of a node that %s, although Nomad's leader is new",
   async (_what, fail) => {
     expect(await isReplaced(fail)).toBe(true);
   },
 );
+
+/** The leader and a node fail together, and time passes until Drover has cordoned that node. */
+async function cordonedAfter(fail = lose("nomad", "consul")) {
+  const world = new HealWorld({ instances: 3 });
+  const { nomad, aws } = world.cluster;
+  await world.clock.advance(60);
+  const node = world.node();
+  fail(world, world.first);
+  nomad.changeLeader();
+  if (aws.ec2.get(world.first).state === "running") {
+    await world.clock.advance(60);
+    world.hint(world.first);
+  } else {
+    // The purge may come before the terminate hook, and so without its cordon.
+    await world.clock.until(() => !node.eligible, 120);
+    await world.clock.advance(20);
+    nomad.writes.setEligibility(node, true);
+  }
+  await world.clock.until(() => !node.eligible, 120);
+  return { world, node, isPurged: () => !nomad.node(node.id) };
+}
+
+// test/e2e/real/purged-client.test.ts has the allocations that a real Nomad would leave pending.
+it.each(DEATHS)("a node that %s is cordoned a second before its purge", async (_what, fail) => {
+  const { world, isPurged } = await cordonedAfter(fail);
+  await world.clock.advance(0.9);
+  expect(isPurged()).toBe(false);
+  await world.clock.until(isPurged, 5);
+});
+
+it("a node that returns between the cordon and the purge is eligible again", async () => {
+  const { world, node, isPurged } = await cordonedAfter();
+  world.cluster.aws.ec2.recover(world.first);
+  world.start(world.first, "nomad", "consul");
+  await world.clock.advance(120);
+  expect([isPurged(), node.eligible]).toEqual([false, true]);
+});
+
+it("an operator's drain between the cordon and the purge keeps the node", async () => {
+  const { world, node, isPurged } = await cordonedAfter();
+  const spec = { deadlineNanoseconds: 0, ignoreSystemJobs: false };
+  world.cluster.nomad.writes.drain(node, spec, { markEligible: false, meta: null });
+  await world.clock.advance(5);
+  expect(isPurged()).toBe(false);
+});
+
+it("healing claims no cordon of a node that it has purged", async () => {
+  const { world, isPurged } = await cordonedAfter();
+  await world.clock.until(isPurged, 5);
+  await world.clock.advance(5);
+  expect((await world.record()).progress.cordoned).toBeUndefined();
+});
 
 it.each([
   ["its Consul agent is still alive", lose("nomad"), {}],

@@ -25,6 +25,21 @@ test("the purged nodes of a zone are back within three minutes, without an alarm
     { LTarget: `\${node.unique.name}`, Operand: "=", RTarget: ZONE[0], Weight: 100 },
   ];
   await ask("jobs", { Job: { ID: "single", Affinities, TaskGroups: [{ Name: "g", Tasks }] } });
+  // Their replacements go to the zone's other node, just when Drover purges that one.
+  const neighbours = Array.from({ length: 20 }, (_, n) => `neighbour-${n}`);
+  const idle = {
+    Config: { command: "/bin/sleep", args: ["9000"] },
+    Resources: { CPU: 1, MemoryMB: 16 },
+  };
+  for (const ID of neighbours) {
+    const inZone = { ...Affinities[0], Operand: "set_contains_any", RTarget: ZONE.join() };
+    const TaskGroups = [{ Name: "g", Tasks: [{ ...Tasks[0], ...idle }] }];
+    await ask("jobs", { Job: { ID, Affinities: [inZone], TaskGroups } });
+  }
+  const hostsOfLive = async () =>
+    (await ask("allocations"))
+      .filter(({ DesiredStatus }) => DesiredStatus === "run")
+      .map(({ NodeName }) => NodeName);
   const running = async () =>
     (await ask("job/single/allocations")).find(
       ({ ClientStatus, DesiredStatus }) => ClientStatus === "running" && DesiredStatus === "run",
@@ -60,6 +75,9 @@ test("the purged nodes of a zone are back within three minutes, without an alarm
     aws.ec2.impair(id, "system");
   }
   await until("purge", async () => (await ask("nodes")).length === 2);
+  // Without another evaluation, an allocation on a purged node stays until its deployment's deadline.
+  const isMoved = async () => (await hostsOfLive()).map((host) => !ZONE.includes(host));
+  await expect.poll(isMoved, { timeout: 120_000 }).toEqual(Array(neighbours.length + 1).fill(true));
   await until("replacement", async () => (await running())?.NodeName > ZONE[1]);
 
   for (const agent of agents) agent.signal("SIGCONT");
