@@ -1,3 +1,4 @@
+import { orUnread } from "../../core/cluster/failed-calls.ts";
 import type { NomadNode } from "../../core/cluster/ports/cluster.ts";
 import type { TaskOutcome } from "../../core/cluster/ports/tasks.ts";
 import { locationIn, readRoster } from "../../core/cluster/read-roster.ts";
@@ -48,7 +49,8 @@ export const cordon: HealStep = {
       claimCordon(pass);
       return again(0, PERSIST_BEFORE_ACTING);
     }
-    if (awaitsPurge(pass)) return (await cordonBeforePurge(pass, node)) ?? next;
+    // A failed fail-over must not hold up the node's replacement.
+    if (awaitsPurge(pass)) return (await orUnread(pass, cordonBeforePurge(pass, node))) ?? next;
     const done = await cordonNode(
       pass,
       node.id,

@@ -22,7 +22,7 @@ export const failOver: HealStep = {
     const { node, policies } = pass;
     const { nomad } = pass.ports;
     // The cordon has ended with the node.
-    if (pass.healing.purgedNodeId && !node) dropClaim(pass);
+    if (pass.healing.purgedNodeId && pass.signs?.nomad === "missing") dropClaim(pass);
     if (node?.status !== "ready" || !pass.verdict.isDead || !policies.heal.enabled) return next;
     const isPlanned = awaitsPurge(pass);
     // A purge would forget any cordon but the one that prepares it.

@@ -1,4 +1,5 @@
 import { expect, it } from "vitest";
+import { PortError } from "../../core/engine/ports/index.ts";
 import { volumeKey } from "../../local/nomad/volumes.ts";
 import { HealWorld } from "../helpers/launches.ts";
 
@@ -50,49 +51,76 @@ function loseCordoned(world: HealWorld, id: string) {
   lose("nomad", "consul")(world, id);
 }
 
-const DEATHS = [
+it.each([
   ["has lost its power", lose("nomad", "consul")],
   ["is terminated", (world, id) => world.cluster.aws.ec2.terminate(id)],
-];
-
-it.each(DEATHS)(
+])(
   "replaces the replicas of a node that %s, although Nomad's leader is new",
   async (_what, fail) => {
     expect(await isReplaced(fail)).toBe(true);
   },
 );
 
-/** The leader and a node fail together, and time passes until Drover has cordoned that node. */
-async function cordonedAfter(fail = lose("nomad", "consul")) {
-  const world = new HealWorld({ instances: 3 });
-  const { nomad, aws } = world.cluster;
+/** A node dies together with Nomad's leader. The calls of Nomad in `failing` fail. */
+async function withDeadNode(failing = new Set()) {
+  const fail = () => Promise.reject(new PortError("nomad", "unavailable", "no leader"));
+  const get = (nomad, name) => (failing.has(name) ? fail : nomad[name]);
+  const ports = (all) => ({ ...all, nomad: new Proxy(all.nomad, { get }) });
+  const world = new HealWorld({ instances: 3, ports });
+  const { nomad } = world.cluster;
   await world.clock.advance(60);
   const node = world.node();
-  fail(world, world.first);
+  lose("nomad", "consul")(world, world.first);
   nomad.changeLeader();
-  if (aws.ec2.get(world.first).state === "running") {
-    await world.clock.advance(60);
-    world.hint(world.first);
-  } else {
-    // The purge may come before the terminate hook, and so without its cordon.
-    await world.clock.until(() => !node.eligible, 120);
-    await world.clock.advance(20);
-    nomad.writes.setEligibility(node, true);
-  }
-  await world.clock.until(() => !node.eligible, 120);
-  return { world, node, isPurged: () => !nomad.node(node.id) };
+  await world.clock.advance(60);
+  world.hint(world.first);
+  return { world, node, failing, isPurged: () => !nomad.node(node.id) };
+}
+
+async function withCordonedNode() {
+  const stage = await withDeadNode();
+  await stage.world.clock.until(() => !stage.node.eligible, 60);
+  return stage;
 }
 
 // test/e2e/real/purged-client.test.ts has the allocations that a real Nomad would leave pending.
-it.each(DEATHS)("a node that %s is cordoned a second before its purge", async (_what, fail) => {
-  const { world, isPurged } = await cordonedAfter(fail);
+it("a dead node is cordoned a second before its purge", async () => {
+  const { world, isPurged } = await withCordonedNode();
   await world.clock.advance(0.9);
   expect(isPurged()).toBe(false);
   await world.clock.until(isPurged, 5);
 });
 
+it("so is a node whose instance has ended before Drover hears of it", async () => {
+  const world = new HealWorld({ instances: 3, hooks: [] });
+  const { nomad, aws } = world.cluster;
+  await world.clock.advance(60);
+  const node = world.node();
+  world.cluster.aws.eventBridge.delivery = () => [200];
+  aws.ec2.terminate(world.first);
+  nomad.changeLeader();
+  await world.clock.until(() => !node.eligible, 280);
+  await world.clock.advance(0.9);
+  expect(nomad.node(node.id)).toBe(node);
+  await world.clock.until(() => !nomad.node(node.id), 15);
+});
+
+it("the purge follows although Nomad was unreadable after the cordon", async () => {
+  const { world, failing, isPurged } = await withCordonedNode();
+  failing.add("node");
+  await world.clock.advance(20);
+  expect(isPurged()).toBe(false);
+  failing.clear();
+  await world.clock.until(isPurged, 60);
+});
+
+it("the purge follows although the cordon fails", async () => {
+  const { world, isPurged } = await withDeadNode(new Set(["setEligibility"]));
+  await world.clock.until(isPurged, 10);
+});
+
 it("a node that returns between the cordon and the purge is eligible again", async () => {
-  const { world, node, isPurged } = await cordonedAfter();
+  const { world, node, isPurged } = await withCordonedNode();
   world.cluster.aws.ec2.recover(world.first);
   world.start(world.first, "nomad", "consul");
   await world.clock.advance(120);
@@ -100,7 +128,7 @@ it("a node that returns between the cordon and the purge is eligible again", asy
 });
 
 it("an operator's drain between the cordon and the purge keeps the node", async () => {
-  const { world, node, isPurged } = await cordonedAfter();
+  const { world, node, isPurged } = await withCordonedNode();
   const spec = { deadlineNanoseconds: 0, ignoreSystemJobs: false };
   world.cluster.nomad.writes.drain(node, spec, { markEligible: false, meta: null });
   await world.clock.advance(5);
@@ -108,7 +136,7 @@ it("an operator's drain between the cordon and the purge keeps the node", async 
 });
 
 it("healing claims no cordon of a node that it has purged", async () => {
-  const { world, isPurged } = await cordonedAfter();
+  const { world, isPurged } = await withCordonedNode();
   await world.clock.until(isPurged, 5);
   await world.clock.advance(5);
   expect((await world.record()).progress.cordoned).toBeUndefined();
