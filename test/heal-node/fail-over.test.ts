@@ -127,11 +127,13 @@ it("a node that returns between the cordon and the purge is eligible again", asy
   expect([isPurged(), node.eligible]).toEqual([false, true]);
 });
 
-it("an operator's drain between the cordon and the purge keeps the node", async () => {
-  const { world, node, isPurged } = await withCordonedNode();
-  const spec = { deadlineNanoseconds: 0, ignoreSystemJobs: false };
-  world.cluster.nomad.writes.drain(node, spec, { markEligible: false, meta: null });
+it("an operator's cordon in place of Drover's keeps the node", async () => {
+  const { world, node, failing, isPurged } = await withCordonedNode();
+  failing.add("purge");
   await world.clock.advance(5);
+  for (const eligible of [true, false]) world.cluster.nomad.writes.setEligibility(node, eligible);
+  failing.clear();
+  await world.clock.advance(60);
   expect(isPurged()).toBe(false);
 });
 
