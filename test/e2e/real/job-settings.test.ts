@@ -9,9 +9,6 @@ import { program } from "../machinery/programs.ts";
 import { Pools } from "../world/pools.ts";
 import { Workload } from "../world/workload.ts";
 
-/** Blocked work gives up within two minutes, and not after six hours. */
-const IMPATIENT = { events: { patienceSeconds: 90 }, drain: { timeoutSeconds: 60 } };
-
 let consul: RealConsul;
 let pools: Pools;
 
@@ -20,9 +17,9 @@ beforeAll(async () => {
   const inputs = {
     signal: { nodes: 1, capacity: { shrinkAfterSeconds: 10 } },
     delay: { nodes: 2 },
-    port: { nodes: 2, ...IMPATIENT },
-    nomad: { nodes: 3, ...IMPATIENT },
-    consul: { nodes: 3, ...IMPATIENT },
+    port: { nodes: 2 },
+    nomad: { nodes: 3 },
+    consul: { nodes: 3 },
   };
   pools = await Pools.start(inputs, undefined, consul);
 });
@@ -31,8 +28,6 @@ afterAll(async () => {
   await pools?.stop();
   await consul?.stop();
 });
-
-const drain = (instance: string) => pools.ended(pools.ask("Drain Nodes", { nodes: [instance] }));
 
 it.concurrent("a pool that has shrunk to zero grows for a job with a kill_signal", () =>
   pools.use("signal", async () => {
@@ -52,10 +47,8 @@ it.concurrent("a replica with a port in its task's resources is not stopped if i
     const job = await Workload.submitParsed(pools.nomad, "port", Job);
     await job.settled();
 
-    const run = await drain(instances[0]);
+    await pools.expectBlocked(instances[0], /port 19997 is taken/);
 
-    expect(run.outcome).not.toBe("done");
-    expect(run.journal).toContain("port 19997 is taken");
     expect((await job.allocations()).map((each) => each.DesiredStatus)).toEqual(["run", "run"]);
   }));
 
@@ -101,7 +94,8 @@ it.for(["nomad", "consul"] as const)(
       const [leader, standby] = (await job.running()).sort((a, b) => a.Name.localeCompare(b.Name));
       await expect.poll(() => FAILING_CHECKS[provider](standby.ID)).toEqual(["leads"]);
 
-      expect(await drain(leader.NodeName)).toMatchObject({ outcome: "done" });
+      const drain = pools.ask("Drain Nodes", { nodes: [leader.NodeName] });
+      expect(await pools.ended(drain)).toMatchObject({ outcome: "done" });
 
       const hosts = await job.hosts();
       expect(hosts).toHaveLength(2);

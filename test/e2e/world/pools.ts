@@ -1,3 +1,4 @@
+import assert from "node:assert/strict";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -201,6 +202,7 @@ export class Pools {
     return (await operator(this.nomad, "GET", `/v1/node/${this.nodeId(instanceId)}`)) as {
       SchedulingEligibility: string;
       DrainStrategy: object | null;
+      LastDrain: object | null;
       Events: { Message: string; Timestamp: string }[];
     };
   }
@@ -242,6 +244,34 @@ export class Pools {
     await until(async () => (await read())?.finished !== undefined);
     const { finished, nodes = [] } = (await read()) ?? {};
     return { ...finished, id, nodes, journal: await this.#journal(runPartition(id)) };
+  }
+
+  /** Waits for a line in the journal of a run, which must not end meanwhile. */
+  async awaitLine(id: RunId, line: RegExp): Promise<void> {
+    await until(async () => {
+      const journal = await this.#journal(runPartition(id));
+      assert.doesNotMatch(journal, /Z finished, /);
+      return line.test(journal);
+    });
+  }
+
+  /**
+   * Asks for a drain that must not begin, and waits until its run names the blocker. The run would wait for six hours, so it is
+   * stopped then. A short `patienceSeconds` could expire on a slow machine before the disruption check has run.
+   */
+  async expectBlocked(instanceId: string, blocker: RegExp): Promise<void> {
+    const id = this.ask("Drain Nodes", { nodes: [instanceId] });
+    await this.awaitLine(id, blocker);
+    this.ask("Stop Run", { run: id });
+    assert.equal((await this.ended(id)).outcome, "stopped");
+    await this.finished(instanceId, "released");
+    await this.expectSchedulable(instanceId);
+    assert.equal((await this.node(instanceId)).LastDrain, null);
+  }
+
+  async expectSchedulable(instanceId: string): Promise<void> {
+    const expected = { SchedulingEligibility: "eligible", DrainStrategy: null };
+    assert.partialDeepStrictEqual(await this.node(instanceId), expected);
   }
 
   /**

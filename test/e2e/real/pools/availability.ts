@@ -7,14 +7,14 @@ import { eventually, until } from "../../../helpers/wait.ts";
 import { Workload } from "../../world/workload.ts";
 import { declarePools, pools } from "./cluster.ts";
 
-/** Blocked work gives up within two minutes, and not after six hours. */
-const IMPATIENT = { events: { patienceSeconds: 90 }, drain: { timeoutSeconds: 60 } };
+/** For work that no drain can move. */
+const SHORT_DRAIN = { drain: { timeoutSeconds: 60 } };
 
 const POOLS = {
-  batch: { nodes: 2, ...IMPATIENT },
-  volumes: { nodes: 3, ...IMPATIENT },
-  canary: { nodes: 2, ...IMPATIENT },
-  full: { nodes: 3, ...IMPATIENT },
+  batch: { nodes: 2, ...SHORT_DRAIN },
+  volumes: { nodes: 3 },
+  canary: { nodes: 2 },
+  full: { nodes: 3 },
   single: { nodes: 3 },
   packed: { nodes: 2 },
   disk: { nodes: 2 },
@@ -24,7 +24,7 @@ const POOLS = {
   builds: { nodes: 2, spot: true },
   warned: { nodes: 3, spot: true },
   balanced: { nodes: 2 },
-  collected: { nodes: 2, ...IMPATIENT },
+  collected: { nodes: 2, ...SHORT_DRAIN },
 };
 
 declarePools(POOLS);
@@ -43,16 +43,6 @@ function inPool(
   it.concurrent(`availability: ${title}`, () => pools.use(pool, use, () => client));
 }
 
-async function expectHeldOff(instance: string, why: RegExp): Promise<void> {
-  const run = await pools.ended(pools.ask("Drain Nodes", { nodes: [instance] }));
-  expect(run.outcome).not.toBe("done");
-  expect(run.journal).toMatch(why);
-  expect(await pools.node(instance)).toMatchObject({
-    SchedulingEligibility: "eligible",
-    DrainStrategy: null,
-  });
-}
-
 inPool(
   "batch",
   "a long batch job outlives a drain and a pause, and a scale-in says that it stopped it",
@@ -62,13 +52,17 @@ inPool(
     const isDraining = async () => (await pools.node(host)).DrainStrategy !== null;
     const setMode = (detail: object) =>
       pools.ended(pools.ask("Set Mode", { group: "batch", ...detail }));
-    const pauseMidway = async () => {
-      await until(isDraining);
-      await setMode({ mode: "pause", for: "1h" });
-      await until(async () => !(await isDraining()));
-      await setMode({ mode: "act" });
-    };
-    await Promise.all([expectHeldOff(host, /long-batch/), pauseMidway()]);
+    const drain = pools.ask("Drain Nodes", { nodes: [host] });
+    await until(isDraining);
+    await setMode({ mode: "pause", for: "1h" });
+    await until(async () => !(await isDraining()));
+    await setMode({ mode: "act" });
+    // The drain's timeout has passed by then.
+    await pools.awaitLine(drain, /letting batch jobs finish first: .*long-batch/);
+    const release = pools.ask("Release Nodes", { nodes: [host] });
+    expect(await pools.ended(release)).toMatchObject({ outcome: "done" });
+    expect(await pools.ended(drain)).toMatchObject({ outcome: "incomplete" });
+    await pools.expectSchedulable(host);
     expect(await job.hosts()).toEqual([host]);
 
     await pools.scaleIn(host);
@@ -162,14 +156,15 @@ inPool("canary", "a failing canary does not stand in for the only copy", async (
     await Workload.submit(pools.nomad, "canary", "failing-canary", "warm_up = 9999");
     await until(async () => (await job.running()).length === 2);
   });
-  expect(await job.secondsDownWhile(() => expectHeldOff(host, /failing-canary/))).toBe(0);
+  const drain = () => pools.expectBlocked(host, /failing-canary/);
+  expect(await job.secondsDownWhile(drain)).toBe(0);
 });
 
 inPool("full", "a node of a full pool keeps its work", async (run, [first = ""]) => {
   const job = await run("no-room");
   const journal = await pools.dryRun("Drain Nodes", { nodes: [first] });
   expect(journal).toMatch(/no-room.* has no capacity on other nodes for 2 allocations/);
-  await expectHeldOff(first, /no-room/);
+  await pools.expectBlocked(first, /no-room/);
   expect(await job.allocations()).toMatchObject(Array(6).fill({ ClientStatus: "running" }));
 });
 
@@ -220,7 +215,7 @@ inPool(
     // With a few files only, the copy could be over before the client deletes them.
     const job = await run("migrating-disk");
     const [host = ""] = await job.hosts();
-    await expectHeldOff(host, /runs 2 allocations, above its gc_max_allocs of 1/);
+    await pools.expectBlocked(host, /runs 2 allocations, above its gc_max_allocs of 1/);
     expect(await job.hosts()).toEqual([host]);
 
     await pools.scaleIn(host);
