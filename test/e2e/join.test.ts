@@ -4,8 +4,9 @@ import { NodeId } from "../../core/contracts/ids.ts";
 import { introductionNames } from "../../core/contracts/stored/introduction.ts";
 import { vaultOperator } from "../contract-suites/vault/openbao.ts";
 import { readSettings } from "./settings.ts";
-import { drover, historyUntilOutcome } from "./world/cli.ts";
+import { awaitLine, drover, historyUntilOutcome } from "./world/cli.ts";
 import { HASTY_GROUP, HASTY_JOIN_SECONDS } from "./world/names.ts";
+import { withoutSweep } from "./world/sweep.ts";
 import {
   consul,
   expectAllDone,
@@ -110,7 +111,11 @@ describe("instances that a group launches", () => {
   afterAll(() => world?.stop());
 
   it("gives each new instance one set of credentials of its own, though its event comes twice", async () => {
-    [leaving, staying] = [await world.launch(), await world.launch()];
+    [leaving, staying] = await withoutSweep(async () => {
+      const ids = [await world.launch(), await world.launch()];
+      for (const id of ids) await awaitLine(id, { flow: "join-client" });
+      return ids;
+    });
     for (const id of [leaving, staying]) {
       await expect
         .poll(() => tracesOf(id))

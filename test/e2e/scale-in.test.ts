@@ -1,6 +1,7 @@
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { awaitLine, drover, historyUntil, wholeHistory } from "./world/cli.ts";
 import { putToken } from "./world/secrets.ts";
+import { withoutSweep } from "./world/sweep.ts";
 import { expectAllDone } from "./world/traces.ts";
 import { goodToken, startWorld, type World } from "./world/world.ts";
 
@@ -69,8 +70,10 @@ describe("an instance that a scale-in takes", () => {
     const nodeId = cluster.nodeId(LEAVING);
     await expect.poll(() => cluster.running(LEAVING).length).toBe(2);
 
-    await world.terminate(LEAVING);
-    await expect.poll(() => cluster.nomad.node(nodeId)?.eligible).toBe(false);
+    await withoutSweep(async () => {
+      await world.terminate(LEAVING);
+      await expect.poll(() => cluster.nomad.node(nodeId)?.eligible).toBe(false);
+    });
     await expect
       .poll(inWork, { interval: 500 })
       .toMatchObject([
