@@ -175,8 +175,6 @@ describe("an instance that EC2 takes back", () => {
 describe("an instance at a hook whose event got lost", () => {
   const LEAVING = "i-00000000000053ee1";
   const STAYING = "i-00000000000053ee2";
-  /** Its schedule, the tenth of a minute by which the emulator looks at schedules, and its work. */
-  const FOUND_WITHIN_SECONDS = 85;
 
   let world: World;
 
@@ -198,7 +196,7 @@ describe("an instance at a hook whose event got lost", () => {
     await expect.poll(() => cluster.running(LEAVING).length).toBe(1);
 
     await world.terminate(LEAVING);
-    await awaitLine(LEAVING, { flow: "drain-client" }, FOUND_WITHIN_SECONDS);
+    await awaitLine(LEAVING, { flow: "drain-client" });
     await expect.poll(inWork).toMatchObject([
       {
         nodeId: LEAVING,

@@ -2,7 +2,7 @@
 export const GROUP = "nomad-clients";
 /** Another one, whose instances have little time to come up. */
 export const HASTY_GROUP = "nomad-clients-hasty";
-export const HASTY_JOIN_SECONDS = 40;
+export const HASTY_JOIN_SECONDS = 90;
 /** Another one, whose nodes are given up soon. */
 export const HEALING_GROUP = "nomad-clients-healing";
 export const TOLERANCE_SECONDS = 150;

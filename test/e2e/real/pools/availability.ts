@@ -156,15 +156,15 @@ inPool("canary", "a failing canary does not stand in for the only copy", async (
     await Workload.submit(pools.nomad, "canary", "failing-canary", "warm_up = 9999");
     await until(async () => (await job.running()).length === 2);
   });
-  const drain = () => pools.expectBlocked(host, /failing-canary/);
+  const drain = () => pools.expectBlocked(host, /failing-canary.* could get version 1/);
   expect(await job.secondsDownWhile(drain)).toBe(0);
 });
 
 inPool("full", "a node of a full pool keeps its work", async (run, [first = ""]) => {
   const job = await run("no-room");
-  const journal = await pools.dryRun("Drain Nodes", { nodes: [first] });
-  expect(journal).toMatch(/no-room.* has no capacity on other nodes for 2 allocations/);
-  await pools.expectBlocked(first, /no-room/);
+  const blocker = /no-room.* has no capacity on other nodes for 2 allocations/;
+  expect(await pools.dryRun("Drain Nodes", { nodes: [first] })).toMatch(blocker);
+  await pools.expectBlocked(first, blocker);
   expect(await job.allocations()).toMatchObject(Array(6).fill({ ClientStatus: "running" }));
 });
 
