@@ -104,6 +104,8 @@ export async function startWorld(options: WorldOptions): Promise<World> {
   const machines = launches && (await realMachines(launches.mayRead ?? (() => true)));
   const shuttingDownSeconds = machines ? SHUTTING_DOWN_WITH_AGENT_SECONDS : SHUTTING_DOWN_SECONDS;
   const cluster = new ModelCluster(clock, {
+    // The table outlives a world. With the same node ids, a late clean-up from an earlier test would purge a node of this one.
+    seed: Date.now(),
     ec2: { pendingSeconds: PENDING_SECONDS, shuttingDownSeconds },
     ...(machines && { servers: machines, idsFrom: launches.idsFrom }),
   });
